@@ -136,7 +136,7 @@ describe('the tables of docs/internals/imports.md', () => {
   })
 
   it.each(['store', 'node'])(
-    'imports.md orders the modules of src/%s so that each imports only modules that are listed after it',
+    'within a folder of src, each module imports only the modules that imports.md lists after it: %s',
     (folder) => {
       const modules = rowsUnder(`module of \`src/${folder}\``).map(([module]) => names(module)[0] ?? '')
       expect([...modules].sort()).toEqual(readdirSync(join(source, folder)).filter(isFolder).sort())
@@ -182,13 +182,13 @@ describe('the source', () => {
     expect(inCycles(edges)).toEqual([])
   })
 
-  it('the REST and Redis code reaches the node and the grants only through the service', () => {
+  it('the REST, Redis and embedded code uses the node and checks permissions only through the service layer', () => {
     const protocols = files().filter((file) => /^(api|redis|embedded)\//.test(file))
     const forbidden = /\bNodeApi\b|\bStateReader\b|\bpermits\(|\bnew Permit\b/
     expect(protocols.filter((file) => forbidden.test(readFileSync(join(source, file), 'utf8')))).toEqual([])
   })
 
-  it('services and protocols import nothing from the store except its model', () => {
+  it('the service layer and the protocol code import nothing from src/store except src/store/model', () => {
     const wrong = own.filter(
       ({ file, to }) =>
         /^(service|budget|api|redis|embedded|threads)\//.test(file) &&

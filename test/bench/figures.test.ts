@@ -49,8 +49,8 @@ describe('Linux process statistics', () => {
   })
 })
 
-describe('an HTTP load', () => {
-  it('an HTTP load is encoded as complete, length-prefixed requests', () => {
+describe("the benchmark's HTTP load generator", () => {
+  it('gets its input as raw HTTP requests, each preceded by its length in bytes', () => {
     const bytes = requestBytes([put, get], '127.0.0.1:1').toString()
     const first =
       'PUT /k/a HTTP/1.1\r\nhost: 127.0.0.1:1\r\nauthorization: Bearer x\r\ncontent-length: 3\r\n\r\näb'
@@ -59,18 +59,18 @@ describe('an HTTP load', () => {
     expect(bytes).toBe(`${length(first)}\n${first}${length(second)}\n${second}`)
   })
 
-  it('the description of an HTTP load is unchanged after it is serialized for another process', () => {
+  it('gets the same list of requests after the list is serialized for another process', () => {
     expect(exchangesIn(exchangeText([put, get]))).toEqual([put, get])
   })
 
-  it("reads the results of an HTTP load from the generator's last JSON line", () => {
+  it('reports its request count and latencies in a last JSON line, which the benchmark parses', () => {
     const printed =
       'Running 1s test\n  Latency {x}\n{"requests":7,"seconds":1.5,"p50":1,"p99":2,"p999":3,"failed":0}\n\n'
     expect(figuresIn(printed)).toEqual({ requests: 7, seconds: 1.5, p50: 1, p99: 2, p999: 3, failed: 0 })
     expect(() => figuresIn('unable to connect')).toThrow('The load told no figures: unable to connect')
   })
 
-  it('an HTTP load uses the requested value size, keys and fraction of reads', () => {
+  it('gets requests with the configured value size, key range and fraction of reads', () => {
     const puts: [key: string, bytes: number][] = []
     let gets = 0
     const layout: Pick<Layout, 'put' | 'get'> = {
@@ -97,7 +97,7 @@ describe('an HTTP load', () => {
     expect(most <= 'bench/00000099').toBe(true)
   })
 
-  it('prepares only a few requests when values are large, to bound the memory', () => {
+  it('gets fewer than 64 prepared requests if each value has 1 MiB, which bounds its memory', () => {
     const layout = { put: () => put, get: () => get }
     const all = prepare(layout, { reads: 0, keys: 10_000, valueBytes: 2 ** 20 })
     expect(all.length).toBeLessThan(64)

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { type Pair, type Program, pairs, runProgram } from '../../bench/programs/program.ts'
 import { countTable, type Sample, timeTable } from '../../bench/programs/table.ts'
 
-describe('a run', () => {
+describe('a benchmark run', () => {
   const expected = pairs('work/', 2)
   const nothing = async (): Promise<void> => {}
   const program: Program = {
@@ -20,7 +20,7 @@ describe('a run', () => {
     return runProgram(program, subject, { size: 1, settle: nothing })
   }
 
-  it('a benchmark run passes only if the program leaves exactly the expected keys and values', async () => {
+  it('passes only if its workload leaves exactly the expected keys and values in the store', async () => {
     await expect(runLeaving(expected)).resolves.toBeTypeOf('number')
     await expect(runLeaving(pairs('work/', 1))).rejects.toThrow('work/00001 is missing')
     await expect(runLeaving(pairs('work/', 2, 100))).rejects.toThrow('wrong value')
@@ -28,7 +28,7 @@ describe('a run', () => {
   })
 })
 
-describe('the tables', () => {
+describe("the benchmark's result tables", () => {
   function samples(system: string, roundTripMs: number, results: readonly (number | string)[]): Sample[] {
     return results.map((result, round) => ({
       ...{ program: 'p', size: 5, system, roundTripMs, round },
@@ -38,7 +38,7 @@ describe('the tables', () => {
 
   const rowsOf = (table: string): string[] => table.replaceAll(/ +/g, ' ').split('\n').slice(2)
 
-  it('the benchmark\'s time table compares two systems round by round, and shows "failed" for a system with a failed run', () => {
+  it('show each system\'s median time and the ratio between systems, or "failed" for a system with a failed run', () => {
     const all = [
       ...samples('ours', 2, [100, 400, 300]),
       ...samples('theirs', 2, [100, 200, 600]),
@@ -49,7 +49,7 @@ describe('the tables', () => {
     ])
   })
 
-  it("the benchmark estimates a program's round trips from its fastest runs at a low and a high network latency", () => {
+  it("estimate a workload's network round trips by comparing its fastest runs at a low and a high latency", () => {
     const all = [...samples('ours', 20, [900, 110]), ...samples('ours', 220, [710, 1500])]
     expect(rowsOf(countTable(all, ['ours'], { shortMs: 20, longMs: 220 }))).toEqual(['| `p` | 5 | 3.0 |'])
   })

@@ -55,7 +55,7 @@ describe('the headline', () => {
 })
 
 describe('the targets', () => {
-  it('the table of performance targets compares each Trivet configuration only with NATS', () => {
+  it("the benchmark's table of targets compares each Trivet configuration with NATS, and not with the other Trivet configurations", () => {
     const where = { group: 'warm-client', scenario: 'set, 256 at a time' }
     const rates = Object.entries({ Trivet: 800, 'Trivet without history': 900, NATS: 1000 })
     const rows = targetRows(rates.map(([system, perSecond]) => sample(system, { perSecond }, where)))
@@ -65,7 +65,7 @@ describe('the targets', () => {
     ])
   })
 
-  it('the table of performance targets shows no ratio to a system that completed no writes', () => {
+  it("the benchmark's table of targets shows a dash instead of a ratio if the other system completed no writes", () => {
     const where = { group: 'million', scenario: 'GET, 64 connections' }
     const written = [
       sample('Trivet', { writtenInAMinute: 2 }, where),
@@ -98,7 +98,7 @@ describe('charts', () => {
 describe('the published tables', () => {
   const pair = (trivet: number[], other: number[]) => ({ trivet: spreadOf(trivet), other: spreadOf(other) })
 
-  it('a published comparison names wins, ties and losses', () => {
+  it('a published benchmark comparison says "faster", "tie" or "slower", depending on the ratio of the results', () => {
     expect(compare('perSecond', pair([3300], [1000]))).toBe('3.3 × faster')
     expect(compare('perSecond', pair([500], [490]))).toBe('tie')
     expect(compare('perSecond', pair([500], [1000]))).toBe('**2.0 × slower**')
@@ -113,7 +113,7 @@ describe('the published tables', () => {
     expect(compare('megabytes', pair([100], [50]))).toBe('**2.0 × more**')
   })
 
-  it("the published table shows each program's time per step, and no number for a failed program", () => {
+  it("the README's speed table divides a workload's time by its size, and shows no number if a run failed", () => {
     const run = { program: 'listing', size: 4, roundTripMs: 2, round: 0, system: 'Trivet' }
     const runs = [
       { ...run, milliseconds: 400 },
@@ -127,7 +127,7 @@ describe('the published tables', () => {
     expect(pages['README.md']?.['speed']).toContain(`| Load 4 keys | ${notMeasured} |`)
   })
 
-  it('publishing replaces the previous table in a page', () => {
+  it('publishing benchmark results replaces the table between two marker comments of a Markdown page', () => {
     const marker = '<!-- speed: made by `npm run bench:publish` -->'
     const section = { name: 'speed', text: 'new' }
     const page = `a\n${marker}\n\nold\n\n<!-- /speed -->\nb`

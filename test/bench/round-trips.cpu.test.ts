@@ -68,14 +68,14 @@ async function countRoundTrips(cluster: Cluster): Promise<Record<string, number>
   return counts
 }
 
-it('each benchmark program waits for its expected number of round trips between nodes', async () => {
+it('each benchmark workload takes exactly its expected number of network round trips on a simulated cluster', async () => {
   const stores = [{ name: 'default', history: '24h' } as const]
   const run = await runOnce({ seed: 1, roundTripMs, stores }, countRoundTrips)
   if (run.type === 'failed') throw run.error
   expect(run.value).toEqual(pinned)
 })
 
-it('docs/performance.md shows the expected sizes and round-trip counts', () => {
+it('docs/performance.md shows the expected size and number of round trips of each benchmark workload', () => {
   const page = readFileSync(new URL('../../docs/performance.md', import.meta.url), 'utf8')
   const rows = [...page.matchAll(/^\| `([a-z-]+)` +\|.*\| +([\d,]+) \| +(\d+) \|$/gm)]
   const published = rows.map(([, name, size = '', count]) => [

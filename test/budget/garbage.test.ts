@@ -49,7 +49,7 @@ describe('the schedule of garbage collections', () => {
     ['high', { buffers: 16 }, ['young']],
     ['critical', { heap: 12 }, ['full']],
   ] as const)(
-    'collects garbage once enough has piled up for the level of memory pressure: %s pressure, %o MiB, collections %o',
+    'forces a garbage collection once the garbage reaches the threshold for the current memory pressure: %s, %o MiB, %o',
     (level, more, collections) => {
       const { garbage, run } = thread(pressure[level], { heap: 30, buffers: 10 })
       Object.assign(garbage, more)
@@ -68,7 +68,7 @@ describe('the schedule of garbage collections', () => {
     expect(run(60_000)).toEqual([])
   })
 
-  it('stops retrying garbage collections if the extra memory stays live', () => {
+  it('stops forcing garbage collections after a few attempts if the heap has grown by data that is still in use', () => {
     const { live, run } = thread(pressure.high)
     live.heap += 100
     expect(run(60_000).length).toBeLessThan(10)
@@ -79,7 +79,7 @@ describe('the schedule of garbage collections', () => {
     ['high', 200],
     ['critical', 0],
   ] as const)(
-    'collects long-lived data that has become garbage only under critical memory pressure: %s pressure, %i MiB left',
+    'frees long-lived data that has become garbage under critical memory pressure, but not under high pressure: %s, %i MiB left',
     (level, left) => {
       const { live, garbage, run } = thread(pressure[level])
       live.heap += 200
@@ -169,7 +169,7 @@ describe('a process', { timeout: 70_000 }, () => {
     },
   )
 
-  it('never blocks a thread that uses incremental garbage collection, not even to release free memory', async () => {
+  it('forces no stop-the-world garbage collection on a thread that collects incrementally, even under critical memory pressure', async () => {
     const output = await outputOf(`
       pressure.high = pressure.critical = 0
       const held = { numbers: Array.from({ length: 100 }, () => new Array(2 ** 17).fill(0.5)) }

@@ -29,7 +29,7 @@ function reserved(pool: Pool, owner: string, size: number) {
   return reservation
 }
 
-test('a token that has used up its share of the pool waits on every thread, while other tokens proceed (rule 25)', async () => {
+test('a token that has used up its share of the memory pool waits on every thread, while other tokens get memory (rule 25)', async () => {
   const { one, two } = threads()
   const first = reserved(one, 'a', 75)
   const second = two.reservation('a')
@@ -41,7 +41,7 @@ test('a token that has used up its share of the pool waits on every thread, whil
   expect(one.queueLevel.size).toBe(35)
 })
 
-test("serves waiting tokens round-robin, and each token's reservations in arrival order across threads", async () => {
+test('the memory pool serves waiting tokens round-robin, and the requests of one token in arrival order across threads', async () => {
   const { one, two } = threads()
   reserved(one, 'x', 75)
   const last = reserved(one, 'y', 25)
@@ -57,7 +57,7 @@ test("serves waiting tokens round-robin, and each token's reservations in arriva
   expect(order).toEqual(['a1', 'b1', 'a2', 'a3'])
 })
 
-test('rejects a reservation when its wait times out or is aborted, or when the queue is full', async () => {
+test('the memory pool rejects a reservation if its wait times out or is aborted, or if the queue is full', async () => {
   const { one } = threads({ maxWaiting: 2 })
   reserved(one, 'a', 70)
   await expect(one.reservation('a').resize(10, { deadline: 0 })).rejects.toMatchObject({
@@ -72,7 +72,7 @@ test('rejects a reservation when its wait times out or is aborted, or when the q
   reserved(one, 'a', 5)
 })
 
-test('frees all reservations of a dead thread when its replacement starts', async () => {
+test('the memory pool frees all memory that a dead thread had reserved when the replacement thread starts', async () => {
   const { one, two, start } = threads()
   reserved(one, 'a', 75)
   await one.reservation('a').resize(100, forever)
@@ -117,7 +117,7 @@ test('disconnects a stalled client only if other requests are waiting for the me
 })
 
 test.each([1, 2, 3, 4, 5])(
-  "many reservations that keep growing all finish, without a deadlock and without exceeding the pool's limit: seed %i",
+  "a hundred requests that keep reserving more memory all finish, and never exceed the pool's limit: seed %i",
   async (seed) => {
     const random = seeded(seed)
     const { one, two } = threads()

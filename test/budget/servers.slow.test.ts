@@ -131,7 +131,7 @@ describe.each([
   ['the snapshot of a watch', 'http', request(`${watch}&snapshot=true`)],
   ['the history of a watch', 'http', request(`${watch}&from=0`)],
   ['MGET', 'redis', `${auth}MGET k k other\r\n`],
-] as const)('%s', (_, port, text) => {
+] as const)('a read of large values: %s', (_, port, text) => {
   async function waiting(usesClientThread = true) {
     const fixture = await serve({ usesClientThread })
     await fixture.set('k', value)
@@ -142,7 +142,7 @@ describe.each([
   }
 
   test.each([true, false])(
-    'makes a large read wait for memory, while other tokens are served (threads: %s)',
+    'waits if its token has no memory budget left, while other tokens are served (on a worker thread: %s)',
     async (usesClientThread) => {
       const { as, client, release, level } = await waiting(usesClientThread)
       expect((await as('GET', `${keys}/k`, { token: secrets.reader })).text).toBe(String(value))
@@ -162,7 +162,7 @@ describe.each([
   })
 })
 
-describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
+describe.each(['tokens', 'stores'] as const)('a request for a long list of %s', (list) => {
   async function waiting(usesClientThread = true) {
     const fixture = await serve({ usesClientThread })
     const token = hashOf(secrets.admin)
@@ -181,7 +181,7 @@ describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
   }
 
   test.each([true, false])(
-    'makes a long list wait for memory, while other tokens get the list (threads: %s)',
+    'waits if its token has no memory budget left, while other tokens get the list (on a worker thread: %s)',
     async (usesClientThread) => {
       const { as, client, release } = await waiting(usesClientThread)
       expect((await as('GET', `/v1/${list}`, { token: secrets.admin })).text).toContain('carts-29')
@@ -191,14 +191,14 @@ describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
     },
   )
 
-  test('does not send a list to a token that was revoked while it waited for memory', async () => {
+  test('fails as unauthenticated if its token is revoked while the request waits for memory', async () => {
     const { revoke, client, release } = await waiting()
     await revoke()
     release()
     await client.until(({ heard }) => heard.includes('unauthenticated'))
   })
 
-  test('removes a waiting list request from the memory queue when its client disconnects', async () => {
+  test('leaves the queue for memory when its client disconnects', async () => {
     const { budget, client, release } = await waiting()
     client.close()
     const next = budget.answers.reservation(hashOf(secrets.cart))
@@ -207,7 +207,7 @@ describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
     release()
   })
 
-  test('a list that has waited for memory contains only what the token may see by then (rule 20)', async () => {
+  test('returns only what the token may still see if its grants shrink while the request waits for memory (rule 20)', async () => {
     const { node, client, release } = await waiting()
     const principal = { type: 'component', grants: [{ store: 'carts-7', access: 'read' }] } as const
     await node.apply({ type: 'updateToken', token: hashOf(secrets.admin), name: 'cart', principal })
@@ -216,14 +216,14 @@ describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
     expect(client.heard).toContain(list === 'stores' ? '{"stores":[{"name":"carts-7"' : 'access-denied')
   })
 
-  test('refuses a list request as overloaded if it gets no memory before its timeout', async () => {
+  test('fails as overloaded if it gets no memory before its timeout', async () => {
     const { as, release } = await waiting()
     const { text } = await as('GET', `/v1/${list}`, { headers: { 'trivet-timeout': '200ms' } })
     expect(text).toContain('overloaded')
     release()
   })
 
-  test('keeps the memory of a running list request reserved after its client disconnects (rule 25)', async () => {
+  test('keeps its memory reserved while it is still running, even if its client has disconnected (rule 25)', async () => {
     const { node, level, client, release } = await waiting(false)
     const asked = Promise.withResolvers<void>()
     const read = Promise.withResolvers<void>()
@@ -281,7 +281,7 @@ test('logs no error if a client disconnects before its backup download begins', 
   gone.resolve()
 })
 
-test('serves requests without large values while the memory pools are full', async () => {
+test('a node still serves small values and metadata while its memory budget for large values is exhausted', async () => {
   const { as, set, occupy, redis } = await serve()
   await set('k', value)
   const full = [await occupy('answers'), await occupy('bodies')]
@@ -353,7 +353,7 @@ describe('Redis', () => {
     expect(level('bodies')).toBe(0)
   })
 
-  test('counts the commands of a MULTI against the budget, and aborts a MULTI that is too large', async () => {
+  test('counts the queued commands of a MULTI against the memory budget, and aborts a MULTI that grows too large', async () => {
     const { redis, level } = await serve()
     const client = redis()
     const large = Buffer.alloc(4 * MiB)
@@ -400,7 +400,7 @@ describe('Redis', () => {
     await expect(client.subscribe(...names)).rejects.toThrow('OOM')
   })
 
-  test('closes a Redis connection whose client stalls, but not while the client waits for the node', async () => {
+  test('closes a Redis connection that times out in the middle of a command, unless the client is waiting for a reply', async () => {
     const { set, occupy, raw } = await serve()
     const accepted = Promise.withResolvers<Socket>()
     const onSocket = (message: unknown) => accepted.resolve((message as { socket: Socket }).socket)
@@ -466,7 +466,7 @@ describe('a connection without a token', () => {
     await first.until(hasEnded)
   })
 
-  test('evicts an unauthenticated connection at the connection limit, which REST and Redis share', async () => {
+  test('at the connection limit, which REST and Redis share, a new connection evicts an unauthenticated one', async () => {
     const { raw, level } = await serve({ limits: { connections: { capacity: 2 } } })
     const idle = await raw('redis')
     await (await raw('redis', auth)).until(({ heard }) => heard === '+OK\r\n')
@@ -478,7 +478,7 @@ describe('a connection without a token', () => {
   })
 
   test.each(['http', 'redis'] as const)(
-    'counts a connection against the limit before its TLS handshake (%s)',
+    'counts a connection against the connection limit even before its TLS handshake: %s',
     async (port) => {
       const file = (name: string) => join(import.meta.dirname, '../support/tls', name)
       const tls = { cert: file('first.crt'), key: file('first.key') }

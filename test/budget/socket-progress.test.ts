@@ -10,7 +10,7 @@ import { clientConnectionOf } from '../../src/budget/reservation.ts'
 import { caOf, fileOf } from '../support/tls-node.ts'
 
 it.each(['TCP', 'TLS'])(
-  'measures the progress of a client within one large write over %s',
+  'the server can tell how many bytes a client has received while one large socket write is still pending: %s',
   async (protocol) => {
     const cert = await caOf('first')
     const key = await readFile(fileOf('first', 'key'))

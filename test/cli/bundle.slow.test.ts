@@ -23,7 +23,7 @@ async function lineNamedBy(stack: string, file: string): Promise<string | undefi
   return (await readFile(join(root, file), 'utf8')).split('\n')[line - 1]
 }
 
-it('stops at a SIGTERM that arrives while the node is being loaded', async () => {
+it("the bundled executable exits cleanly on a SIGTERM that arrives while it is still loading the server's code", async () => {
   const preload = `import { registerHooks } from 'node:module'
     registerHooks({
       resolve(specifier, context, next) {
@@ -57,7 +57,7 @@ it('the bundled executable prints stack traces with source file lines when a nod
   }
 })
 
-it('serves the dashboard and the pages of the API from a client thread', async () => {
+it('the bundled executable serves the dashboard and the OpenAPI docs from a worker thread', async () => {
   await using cluster = await startProcessCluster({ nodes: 1, threads: 1 })
   const paths = ['/ui', '/ui/app.js', '/openapi.json', '/docs/', '/docs/static/swagger-ui-bundle.js']
   for (const path of paths) expect(await cluster.statusCodeOf('n1', path), path).toBe(200)

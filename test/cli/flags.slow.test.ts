@@ -65,7 +65,7 @@ describe('a repeated --prefix', () => {
     for (const { parseArg } of flags) expect(parseArg?.('b', ['a'])).toEqual(['a', 'b'])
   })
 
-  it('keys and usage list and count each key of several prefixes once, in order', async () => {
+  it('trivet keys and trivet usage accept overlapping prefixes, and trivet keys lists each key once, in order', async () => {
     expect(await linesOf(`keys ${prefixes}`)).toEqual(selected)
     expect(await linesOf(`keys ${prefixes} --reverse --limit 3`)).toEqual(['b/2', 'b/1', 'a/x/2'])
     expect(await linesOf(`keys ${prefixes} --match *2`)).toEqual(['a/x/2', 'b/2'])
@@ -91,7 +91,7 @@ describe('a repeated --prefix', () => {
     expect(await stored()).toEqual(['ab', 'c/1'])
   })
 
-  it('trivet delete reports how many keys it has deleted if a later prefix is refused', async () => {
+  it('trivet delete reports how many keys it has already deleted if access to a later prefix is denied', async () => {
     const { secret } = await client.mintToken({
       name: 'of-a',
       stores: [{ store: 'default', access: 'read-write', prefix: 'a/' }],
@@ -103,7 +103,7 @@ describe('a repeated --prefix', () => {
     })
   })
 
-  it('history merges the changes of several prefixes by revision', async () => {
+  it('trivet history lists the changes under several prefixes together, in revision order', async () => {
     const history = `history ${prefixes} --from ${empty} --json`
     expect(await keysOf(history)).toEqual(['b/2', 'a/x/2', 'a/1', 'b/1'])
     expect(await keysOf(`${history} --reverse --limit 3`)).toEqual(['b/1', 'a/1', 'a/x/2'])
@@ -164,7 +164,7 @@ describe('a flag without effect', () => {
     ['watch --store none --json --no-values', '--no-values is ignored'],
     ['token create x --admin --secret-stdin --secret-file x', '--secret-file is ignored'],
     ['init n4=host --join --tls --directory nowhere', '--tls is ignored'],
-  ])('warns about a flag without effect before the command does anything: %s', async (line, warning) => {
+  ])('warns about an ignored flag first, even if the command then fails: %s', async (line, warning) => {
     expect((await trivet(line)).stderr).toMatch(new RegExp(`^${warning}`))
   })
 
@@ -177,7 +177,7 @@ describe('a flag without effect', () => {
 describe('an argument of copy or move that looks like a mistake', () => {
   const whole = 'move --prefix  --to-store carts'
 
-  it('moves a whole store with a warning and an undo command, and asks first on a terminal', async () => {
+  it('trivet move with an empty prefix warns that it moves the whole store, and prints a command that moves the keys back', async () => {
     expect(await trivet(whole, '\n')).toMatchObject({
       status: 1,
       stderr: expect.stringContaining('Move all 6 keys of default?'),
@@ -199,7 +199,7 @@ describe('an argument of copy or move that looks like a mistake', () => {
     ['move --prefix c/ d/', ''],
     ['copy --prefix  --to-store pages', ''],
   ])(
-    'copy and move warn only if their arguments look like a mistake: trivet %s prints %j',
+    'trivet copy and trivet move warn about likely typos, such as a prefix without keys, and about nothing else: %s, %j',
     async (line, stderr) => {
       expect(await trivet(line)).toMatchObject({ status: 0, stderr })
     },
@@ -217,7 +217,7 @@ describe('an import of hand-written JSON lines', () => {
   const port = { key: 'port', value: '5432' }
 
   it.each(['', ' --dry-run', ' --format ndjson'])(
-    'trivet import warns once, with the line number, about a base64 value that looks like plain text, with the flags:%s',
+    'trivet import warns with a line number if it decodes a value as base64 that looks like plain text: flags%s',
     async (flags) => {
       expect(await imported([host, port], flags)).toEqual({
         status: 0,
@@ -229,7 +229,7 @@ describe('an import of hand-written JSON lines', () => {
     },
   )
 
-  it('trivet import warns about at most ten lines whose base64 looks like plain text, wherever they are', async () => {
+  it('trivet import prints at most ten warnings about base64 values that look like plain text, and then their total', async () => {
     const filler = Array.from({ length: 1100 }, () => ({ key: 'filler', text: 'x'.repeat(1000) }))
     const { warnings } = await imported([...filler, ...Array(12).fill(port)], ' --dry-run')
     expect([warnings.length, warnings[0], warnings[10]]).toEqual([
@@ -239,7 +239,7 @@ describe('an import of hand-written JSON lines', () => {
     ])
   })
 
-  it('does not warn about real base64, or about a line that an export wrote', async () => {
+  it('trivet import gives no "looks like plain text" warning for padded base64, or for a line that trivet export wrote', async () => {
     const lines = [
       host,
       { key: 'hi', value: 'aGk=' },

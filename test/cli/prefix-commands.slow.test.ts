@@ -162,7 +162,7 @@ describe.each(['copy', 'move'])('trivet %s', (verb) => {
     ['a quota', 'a/ --to-store carts', "over the target store's quota"],
     ['a target inside the source', 'a/ a', 'the target is inside the source prefix'],
   ])(
-    'a copy or move changes nothing if it finds in advance that one key would fail: %s',
+    'a copy or move writes nothing if its initial check finds that even one key cannot be written: %s',
     async (_name, args, reason) => {
       await client.updateStore('carts', { maxKeys: 1 })
       await fill(source, { 'a/1': 'x', 'a//2': 'x'.repeat(11) })
@@ -184,7 +184,7 @@ describe.each(['copy', 'move'])('trivet %s', (verb) => {
     expect(statuses).toEqual([3, 2, 2, 2])
   })
 
-  it('a copy or move needs only grants for its keys, and reports a missing grant even in a dry run', async () => {
+  it('a copy or move works with a token that is limited to a prefix, and a dry run reports a target outside that prefix', async () => {
     await fill(target, { 'tenant/ä/1': 'x' })
     const token = secrets.tenant
     expect(
@@ -212,7 +212,7 @@ describe('trivet move, while others write', () => {
     ])
   })
 
-  it('trivet move fails, and leaves at the source the keys that another client creates or keeps changing during the move', async () => {
+  it('fails and leaves a key at the source if another client creates that key, or keeps changing it, during the move', async () => {
     await fill(source, { 'a/busy': '0', 'a/quiet': 'x' })
     const intercept: Options['intercept'] = (_n, send) =>
       fill(source, { 'a/busy': '1', 'a/0': 'new' }).then(send)
@@ -241,7 +241,7 @@ describe('trivet move, while others write', () => {
     expect((await target.getEntry('a/1'))?.expires).toEqual(expires)
   })
 
-  it('moves a key that is renewed just before it would expire', async () => {
+  it('still moves a key whose TTL another client removes during the move, just before the key would expire', async () => {
     let isRenewed = false
     // Retry with a longer TTL, because on a slow machine the key expires before the command has read it.
     for (let ttl = 200; !isRenewed; ttl *= 2) {
@@ -275,7 +275,7 @@ it('trivet move renames keys in a store that is at its quota', async () => {
   expect(await textsOf(target)).toEqual({ 'a/1': 'x', 'a/2': 'x' })
 })
 
-it('trivet import does not count a replaced key against the quota', async () => {
+it('trivet import --dry-run accepts overwriting an existing key in a store that is at its key quota', async () => {
   await fill(target, { a: 'x' })
   await client.updateStore('carts', { maxKeys: 1 })
   const file = join(await temporaryDirectory(), 'keys.csv')

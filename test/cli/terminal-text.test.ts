@@ -21,12 +21,15 @@ it.each([
   ['\u{e0041}', '"\\udb40\\udc41"'],
   ['line\u2028end', '"line\\u2028end"'],
   ['"a"', '"\\"a\\""'],
-])('a name with hidden characters, or that looks quoted, is quoted: %j', (name, shown) => {
-  expect(printable(name)).toBe(shown)
-  expect(JSON.parse(shown)).toBe(name)
-})
+])(
+  'a name is printed as a JSON string if it has invisible characters or begins with a quote: %j',
+  (name, shown) => {
+    expect(printable(name)).toBe(shown)
+    expect(JSON.parse(shown)).toBe(name)
+  },
+)
 
-it('a watch event takes one line, whatever its key', () => {
+it('a watch event is printed on one line, even if its key contains a newline', () => {
   const event = { type: 'delete', id: '1', key: 'a\nb', revision: 7 } as const
   expect(formatEvent(event, printable)).toBe('delete 7 "a\\nb"')
   expect(formatLongEvent({ ...event, time: new Date(0), by: 'bot' })).toBe(
@@ -35,7 +38,7 @@ it('a watch event takes one line, whatever its key', () => {
   expect(formatEvent(event, String)).toBe('delete 7 a\nb')
 })
 
-it('text keeps its newlines, and control sequences are escaped', () => {
+it('text for a terminal keeps its newlines, but its escape sequences are neutralized', () => {
   expect(escapeControls('one\ntwo \u001b]0;title\u0007')).toBe('one\ntwo \\u001b]0;title\\u0007')
 })
 

@@ -221,7 +221,7 @@ it.each([
   { from: 'its state', keepsState: true },
   { from: 'its log alone', keepsState: false },
 ])(
-  'a node finishes a garbage collection that an older release (c5e76142) left unfinished, starting from: $from (rule 22)',
+  'a node finishes removing deleted keys from disk after an older release was interrupted doing so: from $from (rule 22)',
   async ({ keepsState }) => {
     const opened = await open<Reads>('c5e76142-removing', async (data) => {
       const state = join(data, 'state-0')

@@ -22,7 +22,7 @@ it.each(Object.entries(recorded<string>('wire')))(
   },
 )
 
-it('writes the JSON files of a data directory as release c5e76142 does', async () => {
+it('a node writes the JSON files in its data directory in the same format as an older release (c5e76142)', async () => {
   const today = await jsonFilesOf(join(import.meta.dirname, '../..'))
   // The current code adds a time to the label, which c5e76142 ignores. A file's checksum covers all its
   // fields, so it differs too.
@@ -39,7 +39,7 @@ it('writes the JSON files of a data directory as release c5e76142 does', async (
     expect(today[situation], situation).toEqual(files)
 })
 
-it('the marker file `rebuilding` keeps the field names `boot` and `witness`, which older releases use', async () => {
+it('the file that marks a node as rebuilding its log keeps the JSON field names that older releases read', async () => {
   const today = await jsonFilesOf(join(import.meta.dirname, '../..'))
   expect(today['a log that is an older copy']).toMatchObject({ rebuilding: { boot: 7, witness: 'r1' } })
 })

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { surfaceOf } from './surface.ts'
 
-it('keeps the routes, fields, commands, flags, metrics and exports of release c5e76142', async () => {
+it('every route, field, command, flag, metric and export of an older release (c5e76142) still exists', async () => {
   const released = await readFile(join(import.meta.dirname, 'fixtures/c5e76142-surface.txt'), 'utf8')
   const today = new Set(await surfaceOf(join(import.meta.dirname, '../..')))
   expect(

@@ -71,8 +71,10 @@ function requested(args: readonly string[]): unknown {
 const linesFor = (name: string) =>
   [keyCommands, folderCommands, watchCommands].flatMap((of) => of(place, name))
 
-describe.each(['sh', 'fish'] as const)('in %s', (shell) => {
-  it('the shell passes every key to the example commands unchanged', async ({ skip }) => {
+describe.each(['sh', 'fish'] as const)("the dashboard's example commands, pasted into %s", (shell) => {
+  it('pass any key name through the shell unchanged, whatever special characters it has', async ({
+    skip,
+  }) => {
     skip(spawnSync(shell, ['-c', 'true']).status !== 0, `no ${shell} here: run .ci/install`)
     const lines = [...names, 'a\0b'].flatMap((name) => linesFor(name).map((line) => ({ name, line })))
     const calls = await paste(
@@ -101,11 +103,11 @@ it('the trivet and curl examples both read a key from a real node, even if the k
   expect(String((await inBash(lines, { env })).stdout)).toMatch(new RegExp(`^pear.*"${btoa('pear')}"`))
 })
 
-it('example commands contain no control or invisible characters except newlines', () => {
+it('contain no control or invisible characters except newlines', () => {
   expect(names.flatMap(linesFor).filter((line) => hasHiddenCharacters(line.replaceAll('\n', '')))).toEqual([])
 })
 
-it('example commands for a whole store have no prefix, and none of them empties the store', () => {
+it('have no --prefix when they are for a whole store, and none of them deletes keys', () => {
   expect(folderCommands(place, '')).toEqual([
     'trivet keys --store shop',
     'curl -H "Authorization: Bearer $TRIVET_TOKEN" http://node.invalid/v1/stores/shop/keys',

@@ -57,7 +57,7 @@ describe('a store of an embedded node', () => {
   })
 
   for (const [name, run] of Object.entries(scenarios)) {
-    it(`passes the store scenario: ${name}`, async () => {
+    it(`passes each test of the shared key-value test suite: ${name}`, async () => {
       const store = await node.open('default', { as: 'admin' })
       const other = await node.open('default', { as: 'admin' })
       await run({
@@ -93,7 +93,7 @@ describe('a store of an embedded node', () => {
     ])
   })
 
-  it('proposes the queued writes of one key in a single commit (rule 18)', async () => {
+  it('batches many concurrent increments of one key into one commit, and applies them in call order (rule 18)', async () => {
     const store = await node.open('default', { as: 'admin' })
     const sums = Array.from({ length: 1100 }, () => store.increment('n'))
     // The first write goes alone, and the next 1,000 share a commit.
@@ -112,7 +112,7 @@ describe('a store of an embedded node', () => {
       await expect(node[call]({ as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
   })
 
-  it("refuses a write that exceeds the store's quota, and accepts it with its lease once an admin removes the quota", async () => {
+  it("refuses a write that exceeds the store's quota, and accepts the same write once an admin removes the quota", async () => {
     const admin = { as: 'admin' }
     const store = await node.open('limited', admin)
     const lease = await node.lease('1h', admin)
@@ -156,7 +156,7 @@ describe('a store of an embedded node', () => {
     expect(await store.getText('eu/until')).toBe('newer')
   })
 
-  it('hands a lock to 20 waiters in order, in a store that allows only tiny values', async () => {
+  it('grants a lock to 20 waiters in arrival order, even if the store allows only tiny values', async () => {
     const store = await node.open('small', { as: 'admin' })
     const count = async () => {
       let keys = 0
@@ -175,7 +175,7 @@ describe('a store of an embedded node', () => {
     expect([order, await count()]).toEqual([[...acquisitions.keys()], 0])
   })
 
-  it('authorizes each call by the grants of the token that the application acts as', async () => {
+  it('checks each call against the grants of the token with which the application opened the store', async () => {
     await expect(node.open('small', { as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
     await expect(node.open('nowhere', { as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
     await expect(node.open('nowhere', { as: 'admin' })).rejects.toMatchObject({ code: 'no-such-store' })
@@ -248,7 +248,7 @@ it('rejects an unknown node id, and names the configured nodes', async () => {
   )
 })
 
-it('refuses to start the only voter with restored: true, and releases its data directory', async () => {
+it('refuses to start as restored from a snapshot if it is the only voter, and can then be started normally', async () => {
   const environment = { ADMIN_TOKEN: 'a'.repeat(40), READER_TOKEN: 'r'.repeat(40) }
   await node.stop()
   await expect(Node.start({ config, node: 'n1', environment, restored: true })).rejects.toThrow(

@@ -10,7 +10,7 @@ import { bootstrapRecord, secrets } from '../support/bootstrap.ts'
 import { FakeNode } from '../support/fake-node.ts'
 import { type ServedRedis, serveRedis } from '../support/serve-node.ts'
 
-describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
+describe.each(['on this thread', 'on another thread'])('a Redis server whose node runs %s', (where) => {
   let node: FakeNode
   let server: ServedRedis
   let client: Redis
@@ -65,7 +65,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await client.dbsize()).toBe(2)
   })
 
-  it('answers a read of many keys in order, although the read is split into steps', async () => {
+  it('answers an MGET of 700 keys in the order of the keys, including duplicates and missing keys', async () => {
     const keys = Array.from({ length: 700 }, (_, n) => `k${n % 690}`)
     const values = keys.map((key, n) => (n % 3 === 0 ? key : null))
     await client.mset(keys.flatMap((key, n) => (values[n] === null ? [] : [key, key])))
@@ -267,7 +267,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     expect(await change(() => own.get('a'))).toEqual([null, [[null, 'OK']]])
   })
 
-  it('for the Spin framework, KEYS with several keys returns their values, and UNWATCH with a key reports a failed EXEC', async () => {
+  it("accepts the nonstandard commands of Spin's Redis client: KEYS as a multi-get, and UNWATCH with a key", async () => {
     await client.mset('a', '1', 'b', '2')
     expect(await client.call('KEYS', 'a', 'b', 'none')).toEqual(['a', '1', 'b', '2', 'none', null])
     const swap = async (isDisturbed: boolean) => {
@@ -282,7 +282,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await expect(swap(true)).rejects.toThrow('nothing was written')
   })
 
-  it('if a node is not ready to check AUTH, it answers the pipelined commands after AUTH with the same LOADING error', async () => {
+  it('answers AUTH, and the commands pipelined after it, with a LOADING error while the node is not ready', async () => {
     node.faults.refuse = new TrivetError('not-ready', 'This node has no state yet')
     onTestFinished(() => {
       delete node.faults.refuse
@@ -327,7 +327,7 @@ describe.each(['on this thread', 'on another thread'])('a node %s', (where) => {
     await client.select(0)
   })
 
-  it('answers NOAUTH before AUTH, and answers earlier commands before it closes on a protocol error', async () => {
+  it('answers NOAUTH until the client authenticates, and answers all earlier commands before it closes on a protocol error', async () => {
     const socket = createConnection(server.port, '127.0.0.1')
     onTestFinished(() => void socket.destroy())
     let received = ''

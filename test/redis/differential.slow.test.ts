@@ -293,7 +293,7 @@ describe.each([2, 3])('RESP%d', (version) => {
     }
   })
 
-  it('covers every command of the command table in the comparison with Redis', () => {
+  it('the comparison with a real Redis exercises every Redis command that Trivet supports', () => {
     const lines = [...fixedSequences.flat(), 'COMMAND LIST'].map((line) => line.replace('~', '').split(' '))
     const sent = new Set(
       [...generate(version).flat(), ...lines].flatMap(([name, sub]) => [name, `${name}|${sub}`]),
@@ -304,11 +304,11 @@ describe.each([2, 3])('RESP%d', (version) => {
   })
 })
 
-it(`runs deeply nested Lua scripts, and the scripts after them, as Redis does (seed ${seed})`, async () => {
+it(`gives the same replies as Redis for generated, deeply nested Lua scripts and for the scripts that run next: seed ${seed}`, async () => {
   expect(await fuzzLua({ seed, pairs: 100 })).toEqual({ pairs: 100, differences: [] })
 })
 
-it('docs/redis.md lists exactly the commands of the command table', () => {
+it('docs/redis.md lists exactly the Redis commands that Trivet supports', () => {
   const page = readFileSync(new URL('../../docs/redis.md', import.meta.url), 'utf8')
   const [, table = ''] = /## Commands\n.*?\n(\|.*?)\n\n/s.exec(page) ?? []
   const claimed = [...table.matchAll(/`([A-Z_]+)`(?: \(`(.*?)`\))?/g)].flatMap(

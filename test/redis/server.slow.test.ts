@@ -97,7 +97,7 @@ describe('SCAN', () => {
 })
 
 describe('SELECT', () => {
-  it('SELECT 1 switches to the store default-1 and its notification channels, and a later AUTH keeps that selection', async () => {
+  it('SELECT 1 switches commands and notifications to the store named default-1, and a later AUTH keeps that selection', async () => {
     const listener = await server.open()
     await listener.pipeline(['SELECT 1', 'SUBSCRIBE __keyspace@1__:k'])
     await client.pipeline(['SET k zero', 'SELECT 1', `AUTH ${secrets.admin}`, 'SET k one'])
@@ -125,7 +125,7 @@ describe('SELECT', () => {
     },
   )
 
-  it('closes the connection if the node cannot check a SELECT, so that the client reconnects', async () => {
+  it('closes the connection if SELECT fails for lack of a leader, so that no later command runs on the wrong database', async () => {
     node.faults.refuse = new TrivetError('no-leader', 'No leader is known')
     onTestFinished(() => void delete node.faults.refuse)
     expect(await client.pipeline(['SELECT 1', 'FLUSHDB'])).toEqual([error('CLUSTERDOWN'), 'closed'])
@@ -168,7 +168,7 @@ it('notifies a subscriber of each write in a pipeline', async () => {
 })
 
 it.each([1, 100])(
-  'EXEC fails if another client creates and deletes a watched key that did not exist, with this number of watched keys: %d',
+  'EXEC fails if another client creates a missing watched key and deletes it again: %d watched keys',
   async (count) => {
     const other = await second.open()
     for (const [key, reply] of [
@@ -182,7 +182,7 @@ it.each([1, 100])(
   },
 )
 
-it('applies the same size limit and content type to a command alone and in a transaction', async () => {
+it('a Redis write has the same value size limit and stores the same content type inside and outside MULTI', async () => {
   const small = await server.open('small')
   const tooLarge = error('ERR .* 10 bytes')
   for (const line of [

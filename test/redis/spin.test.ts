@@ -26,7 +26,7 @@ beforeEach(async () => {
   await other.pipeline(['FLUSHDB', 'MSET m1 one m2 two'])
 })
 
-it('for a Spin client, KEYS returns the values of the named keys, and only KEYS * lists all keys', async () => {
+it('for a client of the Spin framework, KEYS acts as a multi-get, and only KEYS * lists the keys', async () => {
   expect(await spin.pipeline(['KEYS m1', 'KEYS none', 'KEYS m?', 'KEYS * m2', 'KEYS *'])).toEqual([
     ['*', '$m1', '$one'],
     ['*', '$none', 'null$'],
@@ -37,7 +37,7 @@ it('for a Spin client, KEYS returns the values of the named keys, and only KEYS 
   expect(await other.send('KEYS m?')).toEqual(['*', '$m1', '$m2'])
 })
 
-it('gives Spin all keys in the first page of SCAN, and other clients a cursor', async () => {
+it('SCAN returns all keys in one page to a client of the Spin framework, but paginates for other clients', async () => {
   const keys = Array.from({ length: 1300 }, (_, n) => `k${n}`).sort()
   await other.send(['MSET', ...keys.flatMap((key) => [key, 'v'])])
   const all = [...keys, 'm1', 'm2'].map((key) => `$${key}`)
@@ -45,7 +45,7 @@ it('gives Spin all keys in the first page of SCAN, and other clients a cursor', 
   expect((await other.send('SCAN 0'))[1]).not.toBe('$0')
 })
 
-it('refuses a listing for Spin above 64 MiB, instead of truncating it', async () => {
+it('SCAN fails with an error, instead of truncating, if the keys for a client of the Spin framework exceed 64 MiB', async () => {
   const keys = Array.from({ length: 250 }, (_, n) => String(n).padEnd(4096, '.'))
   await other.send(['MSET', ...keys.flatMap((key) => [key, 'v'])])
   // The mock repeats the first page forever, because 64 MiB of real keys would take seconds to write.
@@ -58,7 +58,7 @@ it('refuses a listing for Spin above 64 MiB, instead of truncating it', async ()
   expect(await spin.send('SCAN 0')).toMatch(/^-ERR A listing for Spin must take at most 67108864 bytes/)
 })
 
-it('a connection stays in Spin mode after SELECT, and leaves it after an AUTH whose user name lacks +spin', async () => {
+it("the Spin framework's variant of KEYS stays active after SELECT, and ends after an AUTH whose user name lacks +spin", async () => {
   await spin.send('SELECT 1')
   expect(await spin.send('KEYS m1')).toEqual(['*', '$m1', 'null$'])
   await spin.pipeline(['SELECT 0', `AUTH default ${secrets.admin}`])
@@ -72,7 +72,7 @@ it.each(['none+spin', 'default+spin+spin', 'default+other'])(
   },
 )
 
-it("a Spin client's compare-and-swap gets a deadline of more than ten seconds, and other writes do not", async () => {
+it('a WATCH/MULTI/EXEC from a client of the Spin framework may wait over ten seconds to commit, but other writes may not', async () => {
   const execute = vi.spyOn(node, 'execute')
   onTestFinished(() => execute.mockRestore())
   async function waitsLong(client: RespClient, requests: readonly string[]): Promise<boolean> {

@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { latin1At, putBytes, putLatin1, putUint48, uint48At } from '../../src/runtime/byte-fields.ts'
 
-it('writes and reads every 48-bit number like Buffer', async () => {
+it('encodes and decodes unsigned 48-bit integers with the same bytes as Buffer.writeUIntBE', async () => {
   const edges = fc.constantFrom(0, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 47, 2 ** 48 - 1)
   await fc.assert(
     fc.property(fc.oneof(edges, fc.integer({ min: 0, max: 2 ** 48 - 1 })), (number) => {

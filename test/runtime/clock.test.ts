@@ -23,7 +23,7 @@ async function connection(): Promise<{ near: Socket; far: Socket; close: () => v
   return { near, far, close }
 }
 
-it('runs a late timer once, after the network messages that have already arrived (rule 13)', async () => {
+it('after the event loop was blocked, an overdue timer fires only after the network messages that arrived meanwhile (rule 13)', async () => {
   const { near, far, close } = await connection()
   const seen: string[] = []
   far.on('data', () => seen.push('message'))

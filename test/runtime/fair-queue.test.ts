@@ -48,7 +48,7 @@ describe('a fair queue', () => {
     expect(drain(queue)).toEqual(['b1', 'c1', 'a2'])
   })
 
-  it('keeps the place of a group when one of its items is deleted', () => {
+  it("keeps a group's place in the round-robin order when one of the group's items is deleted", () => {
     const queue = queueOf('a1', 'a2', 'b1')
     expect(queue.delete('a1')).toBe(true)
     expect(drain(queue)).toEqual(['a2', 'b1'])

@@ -40,7 +40,7 @@ describe('a mutex', () => {
     expect(log).toEqual(['start earlier', 'end earlier', 'idle', 'start later', 'end later'])
   })
 
-  it('rejects waiting and later tasks with the first error, and runs none, if `poisonOnFailure` is set', async () => {
+  it('with `poisonOnFailure`, rejects all waiting and later tasks with the error of the first task that fails', async () => {
     const mutex = new Mutex({ poisonOnFailure: true })
     const error = new Error('disk full')
     const log: string[] = []

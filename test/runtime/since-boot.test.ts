@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { sinceBootClock } from '../../src/runtime/since-boot.ts'
 
-it("counts the time that the machine was suspended, but not rounding errors of the system's uptime (rule 23)", () => {
+it('the since-boot clock includes time that the machine was suspended, and does not drift when the system uptime is rounded (rule 23)', () => {
   const machine = { now: 0, slept: 0 }
   const elapsed = sinceBootClock(
     () => machine.now,

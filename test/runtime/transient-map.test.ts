@@ -18,7 +18,7 @@ it('a TransientMap has the same entries in the same order as a Map after thousan
   expect([ours.size, ours.get(43), ours.get(44)]).toEqual([theirs.size, 'value 43', undefined])
 })
 
-it('lets V8 collect deleted entries without a full collection, unlike a Map', async () => {
+it("entries deleted from a TransientMap are freed by V8's minor garbage collections, unlike those deleted from a Map", async () => {
   const module = new URL('../../src/runtime/transient-map.ts', import.meta.url)
   const script = `
     import { getHeapSpaceStatistics } from 'node:v8'

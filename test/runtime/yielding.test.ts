@@ -28,7 +28,7 @@ function range(length: number): readonly number[] {
 }
 
 describe('a time slice', () => {
-  it('yields between steps after more than 5 ms, and then starts a new slice', async () => {
+  it('lets long work yield to the event loop each time it has run for more than 5 ms', async () => {
     const time = new ManualClock()
     const turnOfStep: number[] = []
     const work = visitInSteps(range(7), () => {
@@ -39,7 +39,7 @@ describe('a time slice', () => {
     expect(turnOfStep).toEqual([0, 0, 0, 1, 1, 1, 2])
   })
 
-  it('a time slice reads the clock only after 16 small steps of work, or after one large step', () => {
+  it('checks the clock only after every 16 small steps of work, or after one large step', () => {
     const time = new ManualClock()
     const slice = new TimeSlice(time.clock)
     time.now = 6
@@ -48,7 +48,7 @@ describe('a time slice', () => {
     expect(slice.isOverAfter(16 * 1024)).toBe(true)
   })
 
-  it("rejects a yield if the time slice's signal is aborted meanwhile", async () => {
+  it('rejects with the abort reason if its signal is aborted while the work is yielding to the event loop', async () => {
     const controller = new AbortController()
     const yielded = new TimeSlice(realClock, controller.signal).yield()
     controller.abort(new Error('the client has gone'))
@@ -101,7 +101,7 @@ describe('forEachYielding', () => {
     expect(visitedBeforeTurn).toBe(2 * itemsPerStep)
   })
 
-  it('rejects if the list is long and the signal is aborted', async () => {
+  it('rejects with the abort reason if its signal is aborted and the list is long enough to need a yield', async () => {
     const signal = AbortSignal.abort(new Error('the client has gone'))
     const visit = forEachYielding(range(itemsPerStep + 1), () => undefined, { signal })
     await expect(visit).rejects.toThrow('the client has gone')
@@ -113,7 +113,7 @@ describe('a yield queue', () => {
     { callersPerTurn: 1, turns: [1, 2, 3, 4, 5, 6] },
     { callersPerTurn: 3, turns: [0, 0, 1, 1, 1, 2] },
   ])(
-    'resumes $callersPerTurn queued callers in each turn of the event loop, in order',
+    'resumes waiting callers in arrival order, and only a limited number per turn of the event loop: $callersPerTurn',
     async ({ callersPerTurn, turns }) => {
       const time = new ManualClock()
       const queue = new YieldQueue(time.clock, { callersPerTurn })

@@ -31,7 +31,7 @@ async function checkout() {
   return { write, current }
 }
 
-it('builds again after an edit or an installation, and leaves the earlier build to its running nodes', async () => {
+it('the executable is rebuilt after a source edit or an npm install, and the previous build stays on disk', async () => {
   const { write, current } = await checkout()
   const first = current()
   expect(current()).toBe(first)
@@ -42,7 +42,7 @@ it('builds again after an edit or an installation, and leaves the earlier build 
   expect(current()).not.toBe(second)
 })
 
-it('builds again after an edit during the build, and reports a build that fails', async () => {
+it('the executable is built again if a source file changes during the build, and a failed build throws its error', async () => {
   const { write, current } = await checkout()
   write('src/cli/main.ts', 'about to be edited')
   expect(readFileSync(current(), 'utf8')).toBe('edited')

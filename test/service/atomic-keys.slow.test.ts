@@ -49,7 +49,7 @@ afterAll(() => cluster[Symbol.asyncDispose]())
 describe.each([
   ['leader', 0, 'embedded'],
   ['follower', 2, 'REST'],
-])('at the %s with %i threads', (role, threads, protocol) => {
+])('the limit on keys per atomic request, at the %s with %i worker threads', (role, threads, protocol) => {
   let server: Server
   let client: Client
   /** Each test has a store of its own. */
@@ -89,7 +89,7 @@ describe.each([
       return new TransactionBuilder(() => backend, { conditions: [], onSuccess: [], onFailure: [] })
     }
 
-    it('deletes a range of exactly limits.atomicKeys keys, and refuses a larger range before it enters the log', async () => {
+    it('allows a range delete of exactly the limit, and refuses a range with one more key without changing anything', async () => {
       await fill(store, [...keysOf(limit), 'k/last', 'other'])
       const { revision } = await store.count({})
       await expect(ownStore().deleteRange({ prefix: 'k/' })).rejects.toMatchObject(rangeTooLarge)
@@ -97,7 +97,7 @@ describe.each([
       expect(await ownStore().deleteRange({ prefix: 'k/', end: 'k/last' })).toMatchObject({ deleted: limit })
     })
 
-    it('sums the keys of all prefixes that a transaction deletes, and counts overlapping prefixes once', async () => {
+    it('applies to the total of all prefixes that a transaction deletes, and counts keys under overlapping prefixes once', async () => {
       await fill(store, [...keysOf(limit - 1, 'a/'), 'b/', 'c/'])
       const deletes = (...prefixes: string[]) => prefixes.map((prefix) => op.deletePrefix(store.name, prefix))
       const tooMany = deletes('a/', 'b/', 'c/')
@@ -119,7 +119,7 @@ describe.each([
       expect(await countOf(store)).toBe(1)
     })
 
-    it('accepts a transaction at the key limit, and deletes a larger range in parts with atomic: false', async () => {
+    it('does not stop a range delete with atomic: false, which deletes a larger range in several parts', async () => {
       await ownStore().setMany(keysOf(limit).map((key) => [key, 'v'] as const))
       await fill(store, ['k/last'])
       const { revision } = await store.count({})
@@ -158,7 +158,7 @@ describe.each([
       },
     )
 
-    it('counts the keys that a Lua script lists against the key limit', async () => {
+    it('a Lua script fails if its KEYS command would list more keys than one atomic request may touch', async () => {
       const list = () => redis.eval("return #redis.call('KEYS', 'k/*')", 0)
       await fill(store, keysOf(limit))
       expect(await list()).toBe(limit)
@@ -177,7 +177,7 @@ describe.each([
   })
 })
 
-it('a lagging follower accepts a range delete that exceeds the key limit only in its own outdated state', async () => {
+it('a lagging follower accepts a range delete that is within the key limit at the leader, although its own stale state has too many keys', async () => {
   const leader = await cluster.leader()
   const follower = cluster.ids.find((id) => id !== leader) ?? ''
   const storeAt = (id: string): Store => {

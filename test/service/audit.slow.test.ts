@@ -47,7 +47,7 @@ async function lines(options: AuditOptions): Promise<string[]> {
   return entries.map(({ token, action, details }) => `${token} ${action} ${formatDetails(details)}`).reverse()
 }
 
-it('sums the load of a token over protocols, threads and nodes', async () => {
+it("the usage report adds up a token's reads, writes and bytes across REST, Redis and all nodes", async () => {
   const { secret } = await admin.mintToken({ name: 'web', stores: ['carts'] })
   const large = 'x'.repeat(1024 * 1024)
   const small = '"store":"carts","key":"small"'
@@ -122,7 +122,7 @@ describe('the audit log (rule 35)', () => {
     expect(await lines({ since: new Date(Date.now() + 3_600_000) })).toEqual([])
   })
 
-  it('records a restore and a purge, and leaves the audit log out of a backup', async () => {
+  it('records a restore and a purge of history, and is not itself copied by a backup', async () => {
     const source = await startApiFixture()
     const target = await startApiFixture()
     await source.as('PUT', '/v1/stores/default/keys/k', { body: 'v' })
@@ -165,7 +165,7 @@ describe('the audit log (rule 35)', () => {
     )
   })
 
-  it('audits a leader transfer even if its client disconnects, and does not audit a refused membership change', async () => {
+  it('records a leader transfer even if its client disconnects, and does not record a refused membership change', async () => {
     const { auth, admin: service } = createService({ node: servers.cluster.node('n1'), limits })
     const gone = new AbortController()
     const to = (await servers.cluster.leader()) === 'n1' ? 'n2' : 'n1'

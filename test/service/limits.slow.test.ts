@@ -116,7 +116,7 @@ describe.each([
   ['leader', 2],
   ['follower', 0],
   ['follower', 2],
-])('at the %s with %i threads', (role, threads) => {
+])('the limits and permissions at the %s with %i worker threads', (role, threads) => {
   let server: Server
 
   beforeAll(async () => {
@@ -146,7 +146,7 @@ describe.each([
     (_name, ops, fields, result) => expectResult(ops, fields, result),
   )
 
-  it("a token from a login has its login rule's grants in every protocol until it is revoked", async () => {
+  it('a token from a JWT login has the grants of its login rule in every protocol, until the token is revoked', async () => {
     const { json } = await ask(server.url, 'POST', '/v1/login/web', { token: await issuer.sign() })
     const secret = String(json['secret'])
     await using client = connect({ endpoints: [server.url], token: secret, timeout: '30s' })
@@ -230,7 +230,7 @@ describe.each([
     ).toMatchObject([denied, denied])
   })
 
-  it('a transaction accepts 1,000 operations in each branch', async () => {
+  it('a transaction accepts 1,000 operations in its success branch and another 1,000 in its failure branch', async () => {
     const reads = Array.from({ length: 1000 }, (_, at) => op.exists('default', `k${at}`))
     const results = await remoteAndEmbedded('admin', (_, builder) =>
       builder
@@ -241,7 +241,7 @@ describe.each([
     expect(results).toMatchObject([{ succeeded: true }, { succeeded: true }])
   })
 
-  it('an embedded node limits TTLs and range prefixes as the network API does', async () => {
+  it('an embedded node rejects a too long TTL or key prefix with the same errors as REST', async () => {
     const twice = (result: object) => [result, result]
     const set = (ttl: '3650d' | '3651d') =>
       remoteAndEmbedded('admin', (store) => store.set('k', 'v', { ttl }))
@@ -265,7 +265,7 @@ describe.each([
     }
   })
 
-  it('unlike REST, an embedded node accepts an invalid content type, and an unknown store in a transaction branch that does not run', async () => {
+  it('an embedded node is more lenient than REST: it accepts a malformed content type, and an unknown store in an unused transaction branch', async () => {
     expect(
       await remoteAndEmbedded('admin', (store) => store.set('typed', '1', { contentType: 'json' })),
     ).toMatchObject([{ code: 'invalid-request' }, { revision: expect.any(Number) }])

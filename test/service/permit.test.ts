@@ -19,7 +19,7 @@ async function start() {
   return { node, authorize, ...service }
 }
 
-test('a write waits for a read barrier only if the local grants would refuse it (rule 20)', async () => {
+test('a write is authorized from local state, and the node catches up with the leader only before it denies the write (rule 20)', async () => {
   const { node, authorize, auth } = await start()
   const permit = await authorize('cart', { mode: 'write', target: carts })
   expect(node.barriers).toBe(0)
@@ -33,7 +33,7 @@ test('a write waits for a read barrier only if the local grants would refuse it 
   expect(node.barriers).toBe(1)
 })
 
-test("a permit for a store gives no access to keys outside the token's grants", async () => {
+test("a request that is authorized to open a store still cannot use keys or admin calls outside its token's grants", async () => {
   const { node, authorize, reads, writes, admin } = await start()
   const permit = await authorize('tenant', { mode: 'read', target: carts })
   const key = Buffer.from('other')
@@ -55,13 +55,13 @@ test("a permit for a store gives no access to keys outside the token's grants", 
   expect(node.state.lastApplied).toBe(lastApplied)
 })
 
-test('a permit that was issued for a write cannot be used to read, because writes skip the read barrier (rule 19)', async () => {
+test('an authorization for a write cannot be reused for a read, because it was checked against possibly stale state (rule 19)', async () => {
   const { authorize, reads } = await start()
   const permit = await authorize('cart', { mode: 'write', target: carts })
   await expect(reads.get(permit, Buffer.from('k'), {})).rejects.toThrow('only a permit for reading')
 })
 
-test('a token that may open no store cannot propose a lease command', async () => {
+test('a token without access to any store cannot create, renew or revoke a lease', async () => {
   const { node, authorize, leases } = await start()
   const change = { permit: await authorize('monitor', { mode: 'write' }), idempotency: undefined }
   const id = 'a'.repeat(32)
@@ -75,7 +75,7 @@ test('a token that may open no store cannot propose a lease command', async () =
   expect(node.executed).toEqual([])
 })
 
-test('the request hashes of store and lease commands stay the same across versions, so that retries are recognized', async () => {
+test('the idempotency hashes of dropStore and grantLease requests stay fixed, so that retries are recognized across releases', async () => {
   const { node, authorize, admin, leases } = await start()
   const permit = await authorize('admin', { mode: 'write' })
   await admin.dropStore({ permit, idempotency: { type: 'key', key: 'a' } }, 'carts')

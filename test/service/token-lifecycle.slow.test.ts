@@ -62,7 +62,7 @@ beforeAll(async () => {
 afterAll(() => cleanup.disposeAsync())
 
 describe('a token update', () => {
-  it("a change of a token's grants applies in every protocol, also to its old secret and its minted tokens", async () => {
+  it("new grants apply in every protocol, also to the token's previous secret and to the child tokens that it has created", async () => {
     const team = await mint(admin, 'team', ['default'])
     await mint(await mint(team, 'child', ['default']), 'grandchild', [{ store: 'default', prefix: 'a' }])
     // The protocols send the replaced secret of `team`, but an embedded store uses the new secret.
@@ -104,7 +104,7 @@ describe('a token update', () => {
     await expectAllowed({ team: 'y-yyy', child: '----y', grandchild: '-----' })
   })
 
-  it('ends an open watch when its token loses the grant, also for minted tokens and logins', async () => {
+  it('ends the open watches of a token, and of its child tokens and logged-in users, when the token loses access to the prefix', async () => {
     await mint(await mint(admin, 'wide', ['default']), 'below', ['default'])
     const secrets = [secretOf('wide'), secretOf('below'), (await logIn('wide', 'wide:ann', 'default')).secret]
     await admin.rotateToken('wide', { overlap: '1h' })
@@ -163,7 +163,7 @@ describe('a token update', () => {
     redis.socket.destroy()
   })
 
-  it("keeps a Redis client's cache correct when its token gets more read grants", async () => {
+  it('a Redis client with CLIENT TRACKING also gets invalidations for keys that its token has newly gained access to', async () => {
     await mint(admin, 'caching', [{ store: 'default', prefix: 'old/' }])
     const redis = new RespClient(server.redisPort)
     await redis.pipeline([`HELLO 3 AUTH default ${secretOf('caching')}`])
@@ -285,7 +285,7 @@ describe('the command line', () => {
   })
 })
 
-it("a watch that uses an old secret ends when a second rotation shortens that secret's validity", async () => {
+it("a watch opened with a rotated secret ends when a second rotation cuts that secret's grace period short", async () => {
   await mint(admin, 'brief', ['default'])
   await admin.rotateToken('brief', { overlap: '7d' })
   const headers = { authorization: `Bearer ${secretOf('brief')}` }
@@ -296,7 +296,7 @@ it("a watch that uses an old secret ends when a second rotation shortens that se
   expect(await stream.text()).toContain('revoked')
 })
 
-it("a logged-in user appears by name in watch events, and under the login rule's name in the metrics", async () => {
+it("watch events name a logged-in user, but the metrics label that user's requests only with the login rule", async () => {
   await mint(admin, 'rule', ['other'])
   const { revision } = await admin.store('other').set('before', 'v')
   const store = clientOf((await logIn('rule', 'rule:ann', 'other')).secret).store('other')

@@ -27,7 +27,7 @@ it('finds a token by its name without scanning all tokens (rule 22)', async () =
   expect(scan).not.toHaveBeenCalled()
 })
 
-it('a node that has no state uses its wall clock to decide whether a cached token has expired', () => {
+it('a node that has lost its local data still expires a cached token, by its wall clock', () => {
   let now = 999
   const token = { ...tokens.cart, expires: 1000 }
   const finder = new TokenLookup({ token: () => undefined }, [token], { ...realClock, wall: () => now })

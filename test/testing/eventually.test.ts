@@ -25,7 +25,7 @@ describe('waiting for an assertion', () => {
     }),
   )
 
-  it('eventually does not compile for a boolean condition without a description', () => {
+  it('passing `eventually` a boolean condition without a description is a TypeScript error', () => {
     // @ts-expect-error A condition needs a description.
     void (() => eventually(() => false))
     // @ts-expect-error A condition needs a description.

@@ -86,7 +86,7 @@ async function applyDuring(write: () => Promise<unknown>, text = source) {
 }
 
 describe('trivet apply', () => {
-  it('shows the difference, and writes only the changed keys, at one revision', async () => {
+  it('prints a diff between the source file and the store, and writes only the changed keys in one transaction', async () => {
     const { revision } = await store.set('app/A', '1')
     expect(await apply(source, '--prune --yes')).toEqual({
       status: 0,
@@ -159,7 +159,7 @@ To undo it:
     expect(await stored()).toEqual(before)
   })
 
-  it('escapes terminal control characters in a difference, and shows each changed field of long JSON', async () => {
+  it('prints a diff that escapes terminal control characters, and that shows each changed field of a long JSON value', async () => {
     const long = (edge: number) => ({ first: edge, middle: 'x'.repeat(300), a: 0, b: 0, last: edge })
     await store.setJson('app/J', long(1))
     await store.set('app/\x1b[2J', '\x1b]0;x\x07\r\ncreate    app/FORGED\u202e')
@@ -284,7 +284,7 @@ describe('a value that applications cannot use', () => {
   })
 })
 
-describe('a source that does not fit into the memory', () => {
+describe('trivet apply with too little memory', () => {
   const repeated = (text: string) => text.repeat(Math.ceil(mebibyte / text.length))
 
   it.each([
@@ -292,16 +292,22 @@ describe('a source that does not fit into the memory', () => {
     ['a.yaml', `a:\n${repeated('- 1\n')}`],
     ['a.toml', `a = [${repeated('{},')}]`],
     ['aliases.yaml', `a: &a ${repeated('x')}\nb: [${'*a,'.repeat(100)}]`],
-  ])('refuses a source that does not fit into memory, in one sentence: %s', async (name, text) => {
-    const { status, stderr } = await trivet(['apply', name, '--prefix', 'app/', '--check'], {
-      cwd: await checkout({ [name]: text }),
-      env: { ...env, NODE_OPTIONS: '--max-old-space-size=64' },
-    })
-    expect([status, stderr]).toEqual([1, expect.stringMatching(/^\S+ is too large for the 32\.0 MiB .*\n$/)])
-  })
+  ])(
+    'refuses a source file that is too large for its heap, with a one-line error instead of a crash: %s',
+    async (name, text) => {
+      const { status, stderr } = await trivet(['apply', name, '--prefix', 'app/', '--check'], {
+        cwd: await checkout({ [name]: text }),
+        env: { ...env, NODE_OPTIONS: '--max-old-space-size=64' },
+      })
+      expect([status, stderr]).toEqual([
+        1,
+        expect.stringMatching(/^\S+ is too large for the 32\.0 MiB .*\n$/),
+      ])
+    },
+  )
 })
 
-describe('another writer between the difference and the transaction', () => {
+describe('trivet apply, while another client writes', () => {
   it.each([
     ['edits a key to overwrite', 'app/B', 'theirs'],
     ['edits a key to delete', 'app/OLD', 'theirs'],
@@ -322,7 +328,7 @@ describe('another writer between the difference and the transaction', () => {
     },
   )
 
-  it('trivet apply keeps and reports a key that another client creates just before the commit', async () => {
+  it('keeps a key that another client creates just before the commit, and reports that key with exit status 4', async () => {
     const applied = await applyDuring(() => store.set('app/THEIRS', '3'))
     expect(applied).toMatchObject({
       status: 4,

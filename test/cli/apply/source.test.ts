@@ -52,9 +52,9 @@ at: 2027-01-31T12:00:00.123456Z\nnote: |\n  grüß\n  dich\nconstructor:\n  __pr
 at = 2027-01-31T12:00:00.123456Z\nnote = """\ngrüß\ndich\n"""\n[[constructor.__proto__]]\non = true\n[[constructor.__proto__]]\nmax = 0x10\n`,
 }
 
-describe('a file', () => {
+describe('trivet apply, reading a source file', () => {
   it.each(Object.entries(samples))(
-    'reads each field of a source file as exact JSON, with any line endings and encoding: %s',
+    'each field becomes a JSON value without loss of precision, whatever the line endings and text encoding: %s',
     async (name, text) => {
       const windows = `\ufeff${text.replaceAll('\n', '\r\n')}`
       for (const content of [text, windows, Buffer.from(windows, 'utf16le')])
@@ -70,7 +70,7 @@ describe('a file', () => {
     },
   )
 
-  it('keeps YAML names that look like numbers or null, and resolves merge keys', async () => {
+  it('YAML field names such as 1.0, 007 and null are kept as written, and << merge keys are resolved', async () => {
     expect(await readFile('a.YML', '1.0: &a { x: .5, y: 1.10 }\nnull: ~\n007: { <<: *a, y: -0 }\n')).toEqual({
       '1.0': '{"x":0.5,"y":1.10}',
       null: 'null',
@@ -78,7 +78,7 @@ describe('a file', () => {
     })
   })
 
-  it('distinguishes TOML numbers from names and strings that look like numbers', async () => {
+  it('TOML numbers are kept as written, and field names or strings that look like numbers are not read as numbers', async () => {
     const text = `1.5 = [ # 2.5 ]\n  1.10, { 3.5 = '4.5' }, """\\"5.5"""", 2027-01-31 12:00:00]\n[6.5]\n7 = 1e3`
     expect(await readFile('a.toml', text)).toEqual({
       1: '{"5":[1.10,{"3":{"5":"4.5"}},"\\"5.5\\"","2027-01-31 12:00:00"]}',
@@ -144,7 +144,7 @@ describe('a file', () => {
     ['.env', Buffer.from('A=gr\xfc\xdf', 'latin1'), 'not valid UTF-8'],
     ['a.ini', 'a=hunter2', 'pass --format'],
   ])(
-    'refuses an invalid file with the cause, without quoting a value: %s (%#)',
+    'refuses an invalid file with an error that gives the cause and quotes no value: %s (%#)',
     async (name, text, cause) => {
       const message = await readFile(name, text)
       expect(message).toContain(cause)
@@ -181,7 +181,7 @@ describe('an ambiguous value', () => {
   const base64Of = (bytes: number) => createHash('shake256', { outputLength: bytes }).digest('base64')
 
   it.each([60, 64, 76])(
-    'refuses or warns about a base64 value that is wrapped over two lines of a .env file, at column: %i',
+    'a base64 value that is wrapped over two lines of a .env file causes an error or a warning: line width %i',
     async (width) => {
       for (const bytes of [1, 2, 3, 4, 8, 16, 17, 32].map((rest) => (width / 4) * 3 + rest)) {
         const secret = base64Of(bytes).replaceAll('+', 'p')
@@ -195,7 +195,7 @@ describe('an ambiguous value', () => {
     },
   )
 
-  it('accepts an empty variable that follows a long base64 value in .env', async () => {
+  it('an empty variable after a long base64 value in a .env file is not mistaken for the rest of that value', async () => {
     for (const name of ['EMPTY', 'API_KEY', 'smtpAddress', 'key'])
       expect((await readWithWarnings('.env', `A=${base64Of(48)}\n${name}=\n`)).result).toHaveProperty(
         name,
@@ -251,8 +251,8 @@ e: [*a, *name, { "<<": *b }, k: v]
   })
 })
 
-describe('a directory', () => {
-  it('yields the bytes of each file in a directory, and skips names that begin with a dot', async () => {
+describe('trivet apply, reading a source directory', () => {
+  it("each file becomes a key with the file's bytes as its value, unless its name begins with a dot", async () => {
     const bytes = Buffer.from([0xff, 0, 13, 10])
     const files = {
       'a/b.json': '{ }\r\n',
@@ -307,7 +307,7 @@ describe('a directory', () => {
   )
 })
 
-describe('a schema', () => {
+describe('the JSON Schema check of trivet apply', () => {
   async function check(
     schema: object,
     files: Files,
@@ -328,19 +328,22 @@ describe('a schema', () => {
     'https://json-schema.org/draft/2019-09/schema',
     'http://json-schema.org/draft/2020-12/schema#',
     'https://json-schema.org/schema#',
-  ])('reports every schema violation without its value: %s', async ($schema) => {
-    const properties = { db: { properties: { port: { type: 'integer' } } }, url: { format: 'uri' } }
-    const schema = { $schema, properties, required: ['url', 'constructor'], additionalProperties: false }
-    expect(await check(schema, { 'a.yml': 'db: { port: hunter2 }\nurl: hunter2\nurll: 1' }, 'a.yml')).toBe(
-      `The source does not match the schema .schema:
+  ])(
+    'reports every violation without printing the offending value, for each JSON Schema draft: %s',
+    async ($schema) => {
+      const properties = { db: { properties: { port: { type: 'integer' } } }, url: { format: 'uri' } }
+      const schema = { $schema, properties, required: ['url', 'constructor'], additionalProperties: false }
+      expect(await check(schema, { 'a.yml': 'db: { port: hunter2 }\nurl: hunter2\nurll: 1' }, 'a.yml')).toBe(
+        `The source does not match the schema .schema:
   the source must have required property 'constructor'
   the source must NOT have additional properties: "urll"
   db/port must be integer
   url must match format "uri"`,
-    )
-  })
+      )
+    },
+  )
 
-  it('with --hide-values, a schema error shows * for each nested field name that the schema does not declare', async () => {
+  it('with --hide-values, masks nested field names in its errors with *, unless the schema declares those names', async () => {
     const user = { properties: { age: { type: 'integer' } }, additionalProperties: false }
     const schema = { additionalProperties: { additionalProperties: user } }
     const files = { 'a.yml': 'users: { hunter2: { age: old, hunter3: 1 } }' }

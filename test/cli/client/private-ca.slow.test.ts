@@ -5,7 +5,7 @@ import { secrets } from '../../support/bootstrap.ts'
 import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { fileOf, nodeWith } from '../../support/tls-node.ts'
 
-it('trusts the CA that --ca or TRIVET_CA names, for streams too', async () => {
+it('the command line trusts the CA that --ca or TRIVET_CA names, also for export and import', async () => {
   const env = {
     TRIVET_ENDPOINTS: await nodeWith('first'),
     TRIVET_TOKEN: secrets.admin,

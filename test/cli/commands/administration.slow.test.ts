@@ -99,7 +99,7 @@ it("trivet export omits a leased key, and trivet import stops at the store's quo
 })
 
 describe('trivet watch', () => {
-  it('trivet watch --values indents values so that they cannot be mistaken for changes', async () => {
+  it('trivet watch --values indents each value, so that a line of a value cannot be mistaken for an event', async () => {
     await run('set', 'shown/1', 'a\ndelete 1 \u001b')
     const env = { ...process.env, TRIVET_ENDPOINTS: servers.next(), TRIVET_TOKEN: secret }
     const child = spawn(process.execPath, [mainFile, 'watch', '--key', 'shown/1', '--snapshot', '--values'], {
@@ -176,7 +176,7 @@ describe('trivet token and app', () => {
       expect(await as(one.trim(), 'keys', '--prefix', 'c/')).toMatchObject({ status: 1 })
   })
 
-  it('the metrics show the expiry of a token that an admin has minted, but not of a token that a service token has minted', async () => {
+  it('/metrics shows the time to expiry of a token that an admin created, but not of a token that a non-admin created', async () => {
     const { stdout } = await run('token', 'create', 'monthly', '--store', 'default', '--mint', '--ttl', '30d')
     const url = servers.next()
     const token = stdout.trim()
@@ -220,7 +220,7 @@ describe('trivet token and app', () => {
     expect(await runAt(servers, ['backup', '-'], { env })).toMatchObject({ status: 0 })
   })
 
-  it('trivet token create --manifest grants access to the stores that a Spin component declares', async () => {
+  it("trivet token create --manifest creates a token for the stores that a Spin app's spin.toml lists for a component", async () => {
     const cwd = await temporaryDirectory()
     const manifest =
       'spin_manifest_version = 2\n[component.shop]\nkey_value_stores = ["default", "to-come"]\n'
@@ -352,7 +352,7 @@ describe('trivet export and import', () => {
     }
   })
 
-  it('an import accepts values that are too large for a multi-key request', async () => {
+  it('trivet import accepts values that are too large to be sent in a batch request', async () => {
     const valueBytes = 64 * 1024
     await using narrow = await startRestCluster({
       seed: 9,

@@ -160,7 +160,7 @@ describe('names with a newline or a control sequence', () => {
     expect(await atTerminal('keys')).toBe('"\\u001b[2J"\n"a\\nb"\nplain\n')
   })
 
-  it('escapes control characters in the cluster name of a status', async () => {
+  it("trivet status escapes terminal control characters in the cluster's name", async () => {
     const cluster = { ...api.node.cluster(), cluster: 'dev\u001b[2J' }
     using _renamed = vi.spyOn(api.node, 'cluster').mockReturnValue(cluster)
     expect((await run(['status'])).stdout.toString()).toContain('dev\\u001b[2J: n1 leads')
@@ -237,7 +237,7 @@ describe('a command that is refused', () => {
 })
 
 describe('connection settings', () => {
-  it('finds the cluster that runs under ./data, and its token', async () => {
+  it('without connection flags, a command takes its endpoints and token from the local cluster in ./data', async () => {
     const cwd = await temporaryDirectory()
     await mkdir(join(cwd, 'data/n1'), { recursive: true })
     const nodesAt = (...urls: readonly string[]) =>
@@ -301,7 +301,7 @@ describe('a usage error', () => {
     ['start --config cluster.yml', /--node or TRIVET_NODE/],
   ]
   for (const [line, message] of mistakes) {
-    it(`prints one sentence and exits with 2: ${line}`, async () => {
+    it(`a command with invalid arguments prints a one-line error and exits with 2: ${line}`, async () => {
       const errorMessages: string[] = []
       expect(await runHere(line.split(' '), (message) => errorMessages.push(message))).toBe(2)
       expect(errorMessages).toEqual([expect.stringMatching(message)])

@@ -81,7 +81,7 @@ describe('trivet member', () => {
     expect(server.seen.at(-1)?.path).toBe('/v1/cluster/members/n2')
   })
 
-  it('reports a refusal with its code and message', async () => {
+  it('prints the error code and message, and exits with 1, if the cluster refuses a membership change', async () => {
     expect(await run('remove', 'n9')).toEqual({
       status: 1,
       stdout: '',
@@ -98,13 +98,16 @@ describe('trivet member', () => {
     expect({ status, stderr }).toMatchObject({ status: 2, stderr: expect.stringContaining('--http') })
   })
 
-  it.each(['add', 'replace', 'remove'])('has help for %s with an example', async (command) => {
-    const { stdout } = await run(command, '--help')
-    expect(stdout).toContain(`Example:\n  trivet member ${command} n`)
-  })
+  it.each(['add', 'replace', 'remove'])(
+    'prints help with an example for each subcommand: %s',
+    async (command) => {
+      const { stdout } = await run(command, '--help')
+      expect(stdout).toContain(`Example:\n  trivet member ${command} n`)
+    },
+  )
 })
 
-describe('progress', () => {
+describe('the catch-up progress of a new member', () => {
   function stream(isTTY: boolean) {
     const written: string[] = []
     const writable = new Writable({
@@ -117,7 +120,7 @@ describe('progress', () => {
     return Object.assign(writable, { written, isTTY, columns: 50 })
   }
 
-  it('shows progress as a bar on a terminal, and erases the bar at the end', () => {
+  it('is shown as a bar on a terminal, and the bar is erased at the end', () => {
     const to = stream(true)
     const progress = new ProgressBar({ stream: to, now: () => 0 })
     progress.show('n4 is 10 entries behind', 0.5)
@@ -129,7 +132,7 @@ describe('progress', () => {
     expect(after).not.toContain('\n')
   })
 
-  it('shows progress as one line every few seconds if the output is not a terminal', () => {
+  it('is shown as one line every few seconds if the output is not a terminal', () => {
     const to = stream(false)
     let now = 0
     const progress = new ProgressBar({ stream: to, now: () => now })

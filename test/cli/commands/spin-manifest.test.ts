@@ -46,7 +46,7 @@ async function storesIn(text: string, component: string): Promise<readonly strin
   })
 }
 
-it('finds the stores of a component in a manifest of either version, each once', async () => {
+it('lists the stores that a component uses, without duplicates, from a spin.toml of manifest version 1 or 2', async () => {
   expect(await storesIn(second, 'cart')).toEqual(['default', 'user-carts'])
   expect(await storesIn(first, 'cart')).toEqual(['carts'])
 })
@@ -68,9 +68,12 @@ it.each([
     'c',
     'spin.toml is not a Spin manifest, which must have spin_manifest_version = 2, or "1".',
   ],
-])('reports an invalid manifest in one sentence: %#', async (text, component, message) => {
-  await expect(storesIn(text, component)).rejects.toThrow(new Error(message))
-})
+])(
+  'reports an invalid spin.toml, or an unusable component in it, with a one-sentence error: case %#',
+  async (text, component, message) => {
+    await expect(storesIn(text, component)).rejects.toThrow(new Error(message))
+  },
+)
 
 it('reports a missing manifest file', async () => {
   await expect(storesOfComponent('none/spin.toml', 'cart')).rejects.toThrow(

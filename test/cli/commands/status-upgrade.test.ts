@@ -12,7 +12,7 @@ function view(upgrade: Partial<UpgradeDescription>): ClusterDescription {
   return { ...ofOlderNode, upgrade: { ...open, ...upgrade } }
 }
 
-it('trivet status explains what blocks an upgrade, even if only one of the queried nodes is new enough to report it', () => {
+it('trivet status names the members that delay finalizing an upgrade, even if only one queried node reports them', () => {
   const held = view({
     holders: [
       { id: 'n1', reason: 'setting' },
@@ -25,7 +25,7 @@ it('trivet status explains what blocks an upgrade, even if only one of the queri
     expect(text).toMatch(fact)
 })
 
-it('trivet status omits its note that a downgrade is impossible while it reports a problem, unless a member has --hold-upgrade', () => {
+it('while trivet status reports problems, it omits its "no downgrade possible" note, unless a member runs with --hold-upgrade', () => {
   const notes = (upgrade: Parameters<typeof view>[0]): string[] =>
     upgradeNotes(view(upgrade), [], { hasFindings: true })
   expect(notes({ wayBack: 'closed', withSetting: [] })).toEqual([])
@@ -33,7 +33,7 @@ it('trivet status omits its note that a downgrade is impossible while it reports
   expect(notes({ wayBack: 'open' })).not.toEqual([])
 })
 
-it('trivet status notes that a downgrade is impossible only if the cluster was upgraded or a member has --hold-upgrade', () => {
+it('trivet status prints no "no downgrade possible" note for a cluster that was never upgraded, unless a member runs with --hold-upgrade', () => {
   const notes = (upgrade: Partial<UpgradeDescription>): string[] =>
     upgradeNotes(view({ commandVersion: 10, wayBack: 'closed', ...upgrade }), [])
   expect(notes({}).join()).toContain('0.4.0 is closed')
@@ -42,7 +42,7 @@ it('trivet status notes that a downgrade is impossible only if the cluster was u
 })
 
 it.each(['closing', 'closed'] as const)(
-  'trivet status does not offer a downgrade if one node reports that the cluster is past that point, or about to be: %s',
+  'trivet status does not say that a downgrade is possible if any node reports the upgrade as final or being finalized: %s',
   (wayBack) => {
     const later = view({ wayBack })
     expect(upgradeNotes(view({}), [later]).join('\n')).not.toContain('is open')

@@ -60,7 +60,7 @@ it('trivet status shows the response of the node that knows the newest leader, i
   expect(statusNotes(clusterIn(view('n1')), [view('n1'), view('n2')])).toEqual([])
 })
 
-it('trivet status does not show a member as ok until the cluster has accepted its log', () => {
+it('trivet status does not show a member as ok while the cluster has not yet admitted that member with its current log', () => {
   const members = [member('n1', 'n1', { admitted: false }), member('n2', 'n1', { admitted: true })]
   const rows = statusText(clusterIn(view('n1', { members }))).split('\n')
   expect(rows.filter((row) => / ok /.test(row))).toEqual([expect.stringMatching(/^n2/)])
@@ -69,7 +69,7 @@ it('trivet status does not show a member as ok until the cluster has accepted it
   expect(failure.message).toContain('The cause.')
 })
 
-it("trivet status shows a partitioned node's own problems, but not its claim that the quorum is lost", () => {
+it("trivet status shows the problems that a partitioned node reports about itself, but not that node's claim that the quorum is lost", () => {
   const finding = (problem: string, id: string) => ({
     problem,
     members: [id],
@@ -96,7 +96,7 @@ it('lists the version of each member if the versions differ', () => {
   ])
 })
 
-it('names nodes that do not answer, refuse, or belong to another cluster', () => {
+it('trivet status names each queried node that does not answer, returns an error, or belongs to another cluster', () => {
   const failed = (code: 'deadline-exceeded' | 'not-ready', detail: string) => new TrivetError(code, detail)
   const best = clusterIn(view('n1'))
   expect(

@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { freePorts } from '../../support/ports.ts'
 
-it('reports an unreadable node log without crashing', async () => {
+it("trivet dev exits with a clear error, instead of crashing, if a node's log file cannot be opened", async () => {
   const cwd = await temporaryDirectory()
   await mkdir(join(cwd, 'data/n1/node.log'), { recursive: true })
   // The pid file is left over from a killed `trivet dev`, and a running process has the same id now.
@@ -20,7 +20,7 @@ it('reports an unreadable node log without crashing', async () => {
   expect(stderr).toMatch(/\nNo node could be started\.\n$/)
 })
 
-it('refuses a --cors that is not an origin', async () => {
+it('trivet dev refuses a --cors value that is not a web origin', async () => {
   const { status, stderr } = await trivet(['dev', '--cors', 'localhost:5173'], {
     cwd: await temporaryDirectory(),
   })

@@ -44,7 +44,7 @@ function reference(name: string): string {
   return `\${${name}}`
 }
 
-describe('the plan of a first start', () => {
+describe('the first start of trivet dev', () => {
   it('gives the nodes of a dev cluster consecutive names and ports', () => {
     expect(planCluster(options({ data: 'data' }))).toEqual({
       hasSeparateListenAddress: false,
@@ -64,7 +64,7 @@ describe('the plan of a first start', () => {
     expect(() => planCluster(options({ httpPort: 65_534 }))).toThrow(/ports up to 65536/)
   })
 
-  it('listens on all interfaces for containers, but advertises a usable address', () => {
+  it('with --host 0.0.0.0, the nodes listen on all interfaces but advertise 127.0.0.1', () => {
     const wide = options({ host: '0.0.0.0' })
     const plan = planCluster(wide)
     const [first] = plan.nodes
@@ -86,7 +86,7 @@ describe('the plan of a first start', () => {
   })
 })
 
-describe('the files of a first start', () => {
+describe('trivet dev, creating its files', () => {
   it('writes the admin secret only to the token file, which only its owner can read', async () => {
     const { plan, hasClusterFile: exists } = await findPlan(options())
     expect(exists).toBe(false)
@@ -131,7 +131,7 @@ describe('the files of a first start', () => {
     expect((await findPlan(options())).hasClusterFile).toBe(true)
   })
 
-  it('refuses an existing token file with a secret that clients could not send', async () => {
+  it('trivet dev refuses an existing admin.token file whose text is not a valid token', async () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
     await writeFile(devFilesIn(data).tokenPath, 'my own words\n')
@@ -142,7 +142,7 @@ describe('the files of a first start', () => {
   })
 })
 
-describe('a later start', () => {
+describe('a later start of trivet dev', () => {
   it('rejects flags that contradict the existing cluster', async () => {
     const { plan } = await findPlan(options({ nodes: 5 }))
     await createMissingFiles(plan, false, options({ nodes: 5 }))
@@ -167,7 +167,7 @@ describe('a later start', () => {
   })
 })
 
-describe('the ports', () => {
+describe('the port check of trivet dev', () => {
   it('reports a port that is in use before it creates any file', async () => {
     const server = createServer()
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -205,8 +205,8 @@ describe('the ports', () => {
   })
 })
 
-describe('lines to paste', () => {
-  it('quotes a word for the shell only where needed', () => {
+describe('trivet dev, printing example commands', () => {
+  it('an argument is shell-quoted only if it contains special characters', () => {
     expect(shellWord('./data/n1')).toBe('./data/n1')
     expect(shellWord("it's here")).toBe(`'it'\\''s here'`)
   })

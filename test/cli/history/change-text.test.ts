@@ -34,7 +34,7 @@ it('escapes keys and values so that they cannot control a terminal or fake a cha
   ])
 })
 
-it('shows the difference within a long line, and only the size of binary data', () => {
+it('trivet history shortens the diff of a very long line to the changed part, and shows only the size of a binary value', () => {
   const start = 'x'.repeat(100_000)
   expect(linesOf(`${start}1`, `${start}2`).at(-1)).toBe(`    +...${'x'.repeat(40)}2`)
   expect(linesOf('\0\0', 'a').slice(1)).toEqual(['    -(2 bytes of a/b)', '    +a'])
@@ -46,12 +46,12 @@ it.each([
   '2027-01-31 13:00:00 +0100',
   '2027-01-31 13:00:00,000000000+01:00',
   '2027-01-31 12:00 UTC',
-])('accepts a valid point in the history: %s', (text) => {
+])('trivet history accepts a timestamp with a time zone in several common formats: %s', (text) => {
   expect(new Date(parsePoint(text))).toEqual(new Date('2027-01-31T12:00:00Z'))
 })
 
 it.each(['2027-01-31', '2027-01-31T12:00', '12:00'])(
-  'refuses an ambiguous point in the history: %s',
+  'trivet history refuses a date or time without a time zone as ambiguous: %s',
   (text) => {
     expect(() => parsePoint(text)).toThrow('ambiguous')
   },

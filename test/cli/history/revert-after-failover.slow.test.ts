@@ -94,7 +94,7 @@ it('history names the token that made each change, and --at reads the earlier va
   expect(stdout).toBe(`a: 1\nb: 2\n1002\n{"end":true,"revision":${good.revision},"count":1002}\n`)
 })
 
-it('reverts only after confirmation, and keeps a key that changed while the prompt was shown', async () => {
+it('trivet revert asks for confirmation, and skips a key that changed while the prompt was shown', async () => {
   const store = admin.store('default')
   const args = ['revert', '--all', '--by', 'cleanup', '--to', String(good.revision)]
   expect(await sh(`trivet ${args.join(' ')}`)).toMatchObject({
@@ -119,13 +119,13 @@ it('reverts only after confirmation, and keeps a key that changed while the prom
   expect([await contentsOf(store), await store.getText('config')]).toEqual([good.contents, 'repaired'])
 })
 
-it('purges the earlier values of a key', async () => {
+it('trivet purge removes the earlier values of a key from the history, and keeps the current value', async () => {
   const { stdout } = await sh('trivet purge config --yes; trivet history config')
   expect(stdout).toMatch(/^purged 2 earlier values; the current value stays\n.*-\(purged\)\n +\+repaired/s)
   expect(stdout).not.toContain('a: 1')
 })
 
-it('purges the earlier values of a key of a Mattermost app', async () => {
+it("trivet purge --app --bot removes the earlier values of a key that a Mattermost app's bot has stored", async () => {
   const { secret } = await admin.mintToken({ name: 'todo', app: 'todo', bot: 'b1' })
   await admin.updateApp('todo', { history: '1h' })
   const url = `${replacement.address.url}/plugins/com.mattermost.apps/api/v1/kv/oa/token`

@@ -38,7 +38,7 @@ function fixture(name: string): Buffer {
 
 const text = { contentType: 'text/plain; charset=utf-8', ttl: 'none' }
 
-describe('a JSON line', () => {
+describe('trivet import of JSON lines', () => {
   it('keeps an expiry after the year 9999', async () => {
     const expires = '+010889-08-02T05:31:50.654Z'
     expect(await keysIn(JSON.stringify({ key: 'a', text: '', expires }))).toMatchObject([{ expires }])
@@ -49,7 +49,7 @@ describe('a JSON line', () => {
     expect(await keysIn(line)).toMatchObject([{ key: 'a' }])
   })
 
-  it('rejects a line with a text content type whose base64 does not decode to text', async () => {
+  it('rejects a line whose content type is text, but whose base64 value decodes to bytes that are not text', async () => {
     await expect(read('{"key":"a","value":"true","contentType":"text/plain"}')).rejects.toThrow(
       'plain text or base64',
     )
@@ -101,7 +101,7 @@ describe('a JSON line', () => {
   })
 
   it.each(['soon', '60', '05.06.2020', '2031-05-06T07:08:09', '2031-02-30T07:08:09Z', '2031-05-06'])(
-    'rejects the expiry %s, which is not a valid time with a zone',
+    'rejects an expiry that is not a valid timestamp with a time zone: %s',
     async (expires) => {
       await expect(read(`{"key":"a","text":"x","expires":"${expires}"}`)).rejects.toThrow(
         `Line 1 expires at "${expires}", which must be a time with a zone, such as 2027-01-31T12:00:00Z.`,
@@ -109,7 +109,7 @@ describe('a JSON line', () => {
     },
   )
 
-  it('rejects base64 that looks like plain text as ambiguous, unless a format is given', async () => {
+  it('rejects a file whose values could be either plain text or base64, unless --format says which', async () => {
     const file = '{"key":"a","value":""}\n{"key":"b","value":"true"}\n{"key":"c","value":"1400"}'
     await expect(read(file)).rejects.toThrow(/^Line 2 .* may be plain text or base64: use --format json/)
     expect((await keysIn(file, 'json')).map(({ value }) => value)).toEqual(['', 'true', '1400'])
@@ -129,25 +129,28 @@ describe('a JSON line', () => {
   })
 })
 
-describe('a file from another store', () => {
+describe('trivet import of a file from another key-value store', () => {
   it.each([
     ['etcd', { lease: 1 }],
     ['consul', { flags: 1 }],
-  ])('detects the export of another store, and keeps every byte: %s', async (name, dropped) => {
-    const { format, rows, losses } = await read(fixture(name))
-    expect({ format, dropped: losses.dropped }).toEqual({ format: name, dropped })
-    expect(Object.fromEntries(rows.map(({ entry }) => [entry.key, entry.value]))).toEqual({
-      'app/debug': Buffer.from('true'),
-      'app/port': Buffer.from('8080'),
-      bytes: Buffer.from([0, 255, 10]),
-      empty: Buffer.alloc(0),
-      grüße: Buffer.from('{"id":1234567890123456789}'),
-    })
-    const parsed = JSON.parse(fixture(name).toString())
-    const lines = (parsed.kvs ?? parsed).map((row: unknown) => JSON.stringify(row)).join('\n')
-    for (const rewritten of [JSON.stringify(parsed, undefined, 2), lines])
-      expect(await keysIn(rewritten)).toEqual(await keysIn(fixture(name)))
-  })
+  ])(
+    'recognizes an etcd or Consul export by its content, and reads every value byte for byte: %s',
+    async (name, dropped) => {
+      const { format, rows, losses } = await read(fixture(name))
+      expect({ format, dropped: losses.dropped }).toEqual({ format: name, dropped })
+      expect(Object.fromEntries(rows.map(({ entry }) => [entry.key, entry.value]))).toEqual({
+        'app/debug': Buffer.from('true'),
+        'app/port': Buffer.from('8080'),
+        bytes: Buffer.from([0, 255, 10]),
+        empty: Buffer.alloc(0),
+        grüße: Buffer.from('{"id":1234567890123456789}'),
+      })
+      const parsed = JSON.parse(fixture(name).toString())
+      const lines = (parsed.kvs ?? parsed).map((row: unknown) => JSON.stringify(row)).join('\n')
+      for (const rewritten of [JSON.stringify(parsed, undefined, 2), lines])
+        expect(await keysIn(rewritten)).toEqual(await keysIn(fixture(name)))
+    },
+  )
 
   it('accepts an export without keys', async () => {
     for (const file of [
@@ -181,7 +184,7 @@ describe('a file from another store', () => {
     expect(await read(file)).toMatchObject({ format: 'cloudflare', losses: { dropped: { metadata: 1 } } })
   })
 
-  it('reads a plain JSON array with any values, indentation and chunk size', async () => {
+  it('reads a JSON array of key-value objects, however it is indented and split into chunks', async () => {
     const rows = fc.array(fc.record({ key: fc.string({ unit: 'grapheme' }), value: fc.jsonValue() }))
     await fc.assert(
       fc.property(rows, fc.nat(2), fc.integer({ min: 1, max: 200 }), async (all, indent, size) => {
@@ -211,7 +214,7 @@ describe('a file from another store', () => {
       await expect(read(file.slice(0, length), undefined, 100)).rejects.toThrow(/^Line \d+.* truncated/)
   })
 
-  it('accepts an export that lacks its final summary line if the format is given as ndjson', async () => {
+  it('with --format ndjson, accepts a Trivet export that lacks its final summary line', async () => {
     expect(await keysIn(row, 'ndjson')).toHaveLength(1)
   })
 
@@ -228,12 +231,15 @@ describe('a file from another store', () => {
     [/gunzip/, gzipSync('key,value')],
     [/Redis dump/, 'REDIS0010'],
     [/trivet restore/, 'trivet backup 1\n'],
-  ])('refuses an incomplete or unsupported file with %s', async (message, file) => {
-    await expect(read(file)).rejects.toThrow(message)
-  })
+  ])(
+    'refuses an incomplete, malformed or unsupported file with an error that names the cause: %s',
+    async (message, file) => {
+      await expect(read(file)).rejects.toThrow(message)
+    },
+  )
 })
 
-describe('a CSV file', () => {
+describe('trivet import of a CSV file', () => {
   const rows = [
     { key: 'grüße', value: 'déjà, vu', contentType: 'text/html', ttl: 'none' },
     { key: 'price', value: '0.10', ...text, ttl: '1h' },
@@ -245,16 +251,19 @@ describe('a CSV file', () => {
     ['semicolons', ';'],
     ['a space after each comma', ', '],
     ['tabs', '\t'],
-  ])('reads one key from each row of a CSV file with %s', async (_name, delimiter) => {
-    const table = [
-      ['Key', 'value', 'contentType', 'TTL', ''],
-      ['grüße', '"déjà, vu"', 'text/html', '', ''],
-      ['', '', '', '', ''],
-      ['price', '0.10', '', '1h', ''],
-      ['two', '"a ""b""\r\nc"', '', '', ''],
-    ]
-    expect(await keysIn(table.map((row) => `${row.join(delimiter)}\r\n`).join(''))).toEqual(rows)
-  })
+  ])(
+    'reads one key from each row, whichever delimiter separates the columns: %s',
+    async (_name, delimiter) => {
+      const table = [
+        ['Key', 'value', 'contentType', 'TTL', ''],
+        ['grüße', '"déjà, vu"', 'text/html', '', ''],
+        ['', '', '', '', ''],
+        ['price', '0.10', '', '1h', ''],
+        ['two', '"a ""b""\r\nc"', '', '', ''],
+      ]
+      expect(await keysIn(table.map((row) => `${row.join(delimiter)}\r\n`).join(''))).toEqual(rows)
+    },
+  )
 
   it.each([
     ['name,value', /^Line 1 must be JSON, or a CSV header with the columns key and value/],
@@ -301,7 +310,7 @@ describe('the encoding of a file', () => {
 })
 
 it.each(['\n', '\r\n', '\r'])(
-  "reads a CSV file that begins with Excel's sep= line, and whose lines end in %j",
+  "reads a CSV file that begins with Excel's sep= line, with any line ending: %j",
   async (end) => {
     const file = ['\ufeffsep=;', 'key;value', 'a,b;"1', '2"', '', 'c;3', ''].join(end)
     expect(await keysIn(file)).toMatchObject([

@@ -64,7 +64,7 @@ it('the backup job keeps the newest backups, and the setup job restores the late
   expect(await job(lost, admin, ...restore)).toMatch(/^4 .*condition-failed/s)
 })
 
-it("the manual's command revokes the chart's admin secret, even after a restore has renamed its token", async () => {
+it("the rotation command in docs/kubernetes.md invalidates the Helm chart's admin secret, even after a backup was restored", async () => {
   const inSecret = 'admin-secret-of-the-new-installation'
   const small = { nodes: 1, api: { threads: 0 } }
   await using lost = await start(4, small)
@@ -87,7 +87,7 @@ it("the manual's command revokes the chart's admin secret, even after a restore 
   expect(await statusOf(admin)).toBe(200)
 })
 
-describe('the token of a job', () => {
+describe("the Kubernetes setup job, which installs the backup token's secret", () => {
   const leaked = 'l'.repeat(32)
   const other = 'o'.repeat(32)
   const refused = /^The key "backup" of the Secret may hold a rotated or revoked secret/
@@ -122,7 +122,7 @@ describe('the token of a job', () => {
   }
 
   it.for(['rotateToken', 'revokeToken'] as const)(
-    "the setup job refuses to reinstate the backup token's secret after a rotation or revocation: %s",
+    'refuses to install the secret again after the token was rotated or revoked: %s',
     async (end) => {
       const { client, provide } = await setUp()
       expect(await provide(leaked)).toBe('valid')
@@ -136,7 +136,7 @@ describe('the token of a job', () => {
   )
 
   it.for(['rotateToken', 'revokeToken'] as const)(
-    'the setup job refuses to reinstate a rotated or revoked secret, even if no job has ever installed that secret: %s',
+    'refuses a rotated or revoked secret, even if an admin created that secret and no job has ever seen it: %s',
     async (end) => {
       const { client, provide } = await setUp()
       // Create the token without a marker, as the job of 0.3.0 did.
@@ -150,7 +150,7 @@ describe('the token of a job', () => {
     },
   )
 
-  it('the setup job keeps a revoked secret invalid after the audit log has dropped the revocation', async () => {
+  it('refuses a revoked secret even after the revocation has dropped out of the audit log', async () => {
     const { client, provide, evictAudit } = await setUp()
     await provide(leaked)
     const unseen = await client.rotateToken('backup')
@@ -161,7 +161,7 @@ describe('the token of a job', () => {
     expect(await provide((await client.mintToken({ name: 'backup', backup: true })).secret)).toBe('valid')
   })
 
-  it('the setup job keeps a revoked secret invalid in a cluster that is restored from a later backup', async () => {
+  it('refuses a revoked secret in a new cluster that is restored from a backup taken after the revocation', async () => {
     const lost = await setUp()
     const fresh = await setUp()
     const file = join(await temporaryDirectory(), 'monday.backup')
@@ -176,7 +176,7 @@ describe('the token of a job', () => {
     expect(await fresh.isValid(leaked)).toBe(false)
   })
 
-  it('the setup job does not replace an unrelated token that happens to be named backup', async () => {
+  it('does not replace an unrelated token that happens to be named backup', async () => {
     const { client, isValid, provide } = await setUp()
     const { secret } = await client.mintToken({ name: 'backup', stores: ['default'] })
     expect(await provide(other)).toMatch(/^The token "backup" is not a backup token/)

@@ -112,7 +112,7 @@ class Fixture implements AdminClient {
 const five = () => ({ members: ['kv-0', 'kv-1', 'kv-2', 'kv-3', 'kv-4'] })
 
 describe('a new pod', () => {
-  it('a new pod adds itself as a member, and as a read replica if it is in the read StatefulSet', async () => {
+  it("adds itself to the cluster as a member, or as a read replica if it belongs to the read replicas' StatefulSet", async () => {
     const address = { http: 'http', p2p: 'p2p', peer: 'key' }
     const voter = new Fixture('kv-3')
     const reader = new Fixture('kv-read-0')
@@ -121,7 +121,7 @@ describe('a new pod', () => {
     expect(reader.changes).toEqual([{ id: 'kv-read-0', ...address, readOnly: true }])
   })
 
-  it("a pod with its initial peer key does not add itself as a member until its node knows the cluster's members (rule 10)", async () => {
+  it('that still has its original peer key does not add itself to the cluster until it has learned the current members (rule 10)', async () => {
     const fixture = new Fixture('kv-3', { isFirstKey: true })
     fixture.isInCluster = false
     await fixture.advance(10)
@@ -147,8 +147,8 @@ describe('a new pod', () => {
   })
 })
 
-describe('the leader', () => {
-  it('removes the members that were scaled away: unreachable members first, and the leader last', async () => {
+describe("the leader's pod", () => {
+  it('after a scale-down, removes the surplus members from the cluster: unreachable members first, and itself last', async () => {
     const fixture = new Fixture('kv-3', {
       members: [...five().members, 'kv-5', 'kv-read-0', 'kv-read-1', 'other-7'],
     })
@@ -172,11 +172,14 @@ describe('the leader', () => {
     ['the StatefulSet is scaled to 0 or deleted', { replicas: {} }],
     ['the API server fails', { replicas: new Error('no route') }],
     ['it does not lead', { leader: 'kv-1' }],
-  ])('a pod removes no surplus member in this situation: %s', async (_, change) => {
-    const fixture = Object.assign(new Fixture('kv-0', five()), change)
-    await fixture.advance(30)
-    expect(fixture.changes).toEqual([])
-  })
+  ])(
+    'a pod removes no members after a scale-down unless it leads and can read a replica count above zero: %s',
+    async (_, change) => {
+      const fixture = Object.assign(new Fixture('kv-0', five()), change)
+      await fixture.advance(30)
+      expect(fixture.changes).toEqual([])
+    },
+  )
 })
 
 describe('a pod that must stop', () => {
@@ -205,7 +208,7 @@ describe('a pod that must stop', () => {
     expect(await fixture.stopsWithin(100)).toBe(false)
   })
 
-  it('a stopping pod waits through brief access denials by the API server, but not through a lasting denial', async () => {
+  it('a pod that delays its stop to protect the quorum gives up only if the API server denies it access for a long time', async () => {
     const fixture = Object.assign(new Fixture('kv-2'), { down: ['kv-0'], replicas: new AccessDeniedError() })
     expect(await fixture.stopsWithin(8)).toBe(false)
     Object.assign(fixture, { replicas: { kv: 3 } })
@@ -217,7 +220,7 @@ describe('a pod that must stop', () => {
     expect(fixture.hasStopped).toBe(true)
   })
 
-  it('a pod delays its stop during an election, but not in a cluster without a quorum', async () => {
+  it('a pod that sees no quorum delays its stop long enough for an election, and then stops anyway', async () => {
     const fixture = Object.assign(new Fixture('kv-2'), { down: ['kv-0', 'kv-2'] })
     expect(await fixture.stopsWithin(10)).toBe(false)
     await fixture.advance(10)
@@ -252,13 +255,13 @@ describe('a pod that must stop', () => {
   })
 })
 
-describe("the API server's response", () => {
+describe('a pod that reads a resource from the Kubernetes API server', () => {
   const tokenFor = (seconds: number) =>
     `a.${Buffer.from(JSON.stringify({ exp: Date.now() / 1000 + seconds })).toString('base64url')}.c`
   const read = (status: number, body: unknown, token = tokenFor(3600)) =>
     resourceFromResponse({ path: 'kv', status, body, token })
 
-  it('returns the resource from the API server unless it is missing or being deleted', () => {
+  it("gets the resource's spec, or undefined if the resource is missing or being deleted", () => {
     const spec = { replicas: 5 }
     expect(read(200, { metadata: {}, spec })).toEqual(spec)
     expect(read(200, { metadata: { deletionTimestamp: 'now' }, spec })).toBeUndefined()
@@ -270,7 +273,7 @@ describe("the API server's response", () => {
     for (const status of [200, 404, 500]) expect(() => read(status, null)).toThrow(`answered ${status}`)
   })
 
-  it('does not treat a 401 as denied access if the token of the pod has expired or is about to', () => {
+  it('reports a 401 as an expired service account token, not as denied access, if that token has expired or is about to', () => {
     for (const seconds of [-5, 30])
       expect(() => read(401, {}, tokenFor(seconds))).toThrow(
         new Error('The token of the service account has expired.'),

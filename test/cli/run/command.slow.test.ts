@@ -60,7 +60,7 @@ async function untilSignalTaken(pid: number | undefined): Promise<void> {
 }
 
 describe('trivet run', () => {
-  it('passes the keys to the command as variables, but not the token, and returns its exit status', async () => {
+  it('passes the keys to the command as environment variables, hides the token from it, and exits with its status', async () => {
     await set({ A: '$(id) "a"\n', KEPT: 'key', NODE_PATH: 'x', 'sub/\x1b': '' })
     const script = 'printf "%s|" "$A" "$KEPT" "$OWN" "$NODE_PATH" "$TRIVET_TOKEN" "$@"; exit 7'
     const args = [
@@ -82,7 +82,7 @@ describe('trivet run', () => {
     expect(stderr).toMatch(/^Skipping "app\/sub\/\\u001b", because [^\n]+\n$/)
   })
 
-  it('does not start the command if a key has a risky name or a value of 1 MiB', async () => {
+  it('does not start the command if a key would set a dangerous variable such as LD_PRELOAD, or has a value of 1 MiB', async () => {
     await set({ LD_PRELOAD: 'x', LARGE: 'x'.repeat(1024 * 1024) })
     const run = begin(['--', 'echo', 'ran'])
     expect([await run.status, run.output.stdout]).toEqual([1, ''])
@@ -91,7 +91,7 @@ describe('trivet run', () => {
     )
   })
 
-  it('trivet run --restart restarts its command once for each transaction, but not for an unsafe variable or a server outage', async () => {
+  it('with --restart, restarts the command once per transaction that changes its variables, unless a new variable is dangerous', async () => {
     await set({ A: '1', B: '1' })
     const run = begin(['--restart', ...service()])
     await run.prints('start 11\n')
@@ -109,7 +109,7 @@ describe('trivet run', () => {
     expect(await run.status).toBe(143)
   })
 
-  it('trivet run restarts its command with the latest keys, unless it is stopped during the restart', async () => {
+  it('with --restart, starts the command with the latest keys once the old process has exited, unless trivet run got SIGTERM meanwhile', async () => {
     await set({ A: '1' })
     const run = begin(['--restart', '--grace', '1h', ...service(slowStop)])
     await run.prints('start 1\n')
@@ -128,7 +128,7 @@ describe('trivet run', () => {
     expect([await run.status, run.output.stdout]).toEqual([3, 'start 1\nstopping\nstart 3\nstopping\n'])
   })
 
-  it('kills a command that ignores SIGTERM in a restart, and ends when the command ends by itself', async () => {
+  it('with --restart, kills a command that ignores SIGTERM after the grace period, and then starts the command again', async () => {
     await set({ A: '1' })
     const run = begin(['--restart', '--grace', '100ms', ...service('trap "" TERM; [ $A = 1 ] || exit 9')])
     await run.prints('start 1\n')
@@ -136,7 +136,7 @@ describe('trivet run', () => {
     expect(await run.status).toBe(9)
   })
 
-  it('sends the --signal once per transaction to the command, but not to its child processes', async () => {
+  it('with --signal, signals the command once for each transaction that changes its keys, and does not signal its child processes', async () => {
     await set({ A: '1' })
     // The worker is the shell that prints the start. SIGHUP would end it.
     const worker = `sh -c 'echo start; read line; echo worker' <&3 &`
@@ -151,7 +151,7 @@ describe('trivet run', () => {
     expect([await run.status, run.output.stdout]).toEqual([0, 'start\nreload\nreload\nworker\n'])
   })
 
-  it('trivet run --signal HUP restarts a command that dies of the reload signal, but exits if the user sends SIGHUP', async () => {
+  it('with --signal HUP, restarts a command that dies of that signal after a key change, but exits if the user sent the SIGHUP', async () => {
     await set({ A: '1' })
     const run = begin(['--signal', 'HUP', ...service()])
     await run.prints('start 1\n')
@@ -162,7 +162,7 @@ describe('trivet run', () => {
     expect(await run.status).toBe(129)
   })
 
-  it('exits when --signal TERM has ended the command', async () => {
+  it('with --signal TERM, exits instead of restarting when a key change has terminated the command', async () => {
     await set({ A: '1' })
     const run = begin(['--signal', 'TERM', ...service()])
     await run.prints('start 1\n')
@@ -171,7 +171,7 @@ describe('trivet run', () => {
     expect(run.output.stderr).toContain('has ended at the SIGTERM')
   })
 
-  it('trivet run warns about a null value or a prefix without keys, and postpones a restart while a required key is missing', async () => {
+  it('with --require, postpones the restart of the command while the required key is missing', async () => {
     await store.setJson('app/A', null)
     const run = begin(['--restart', '--require', 'A', '--debounce', '10ms', '--jitter', '10ms', ...service()])
     await run.prints('start null\n')
@@ -197,7 +197,7 @@ describe('trivet run', () => {
     await run.prints('start 1\nstart 2\n')
   })
 
-  it('suspends and resumes the command together with trivet run, even right after the start', async () => {
+  it('on SIGTSTP, suspends both itself and the command, and resumes both on SIGCONT', async () => {
     const run = begin(['--', 'sh', '-c', 'echo $$; kill -TSTP $PPID; read line'])
     const isSuspended = async (pid: unknown) => /\) T /.test(await readFile(`/proc/${pid}/stat`, 'utf8'))
     const [command] = await once(run.child.stdout, 'data')

@@ -15,11 +15,11 @@ function reactions(pacing: Pacing, changes: readonly number[]): readonly number[
   return times
 }
 
-it('trivet run reloads once for each burst of changes, after the debounce time', () => {
+it('trivet run reloads its command once for a burst of key changes, after the debounce time', () => {
   expect(reactions({ debounceMs: 100, jitterMs: 0 }, [0, 90, 180, 500])).toEqual([280, 600])
 })
 
-it('trivet run reloads after ten times the debounce time if the keys keep changing', () => {
+it('if the keys keep changing, trivet run reloads its command after at most ten times the debounce time', () => {
   const changes = Array.from({ length: 15 }, (_, at) => at * 90)
   expect(reactions({ debounceMs: 100, jitterMs: 0 }, changes)).toEqual([1000, 1360])
 })

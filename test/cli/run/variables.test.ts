@@ -25,13 +25,13 @@ function variables(
   return variablesOf(entries, allowed)
 }
 
-it('keeps values as text, and removes quotes only from a JSON string', () => {
+it('trivet run passes values to environment variables unchanged, except that it unquotes a JSON string', () => {
   const values = { A: '"a\\nb"', B: '12345678901234567890', C: '{"a": 1}', D: '"', E: '', F: '$(id)\n' }
   expect(Object.fromEntries(variables(values).values)).toEqual(values)
   expect(Object.fromEntries(variables(values, 'application/json').values)).toEqual({ ...values, A: 'a\nb' })
 })
 
-it('reports keys that are not valid variable names as skipped, and ignores lock keys', () => {
+it('trivet run skips and reports keys that are not valid environment variable names, and silently ignores the keys of locks', () => {
   const names = ['', 'a/b', '1a', 'PATH=x', 'BASH_FUNC_ls%%', 'A\n', 'ä']
   const keys = Object.fromEntries([...names, 'job/.lock/1'].map((name) => [name, '']))
   expect(variables(keys)).toEqual({
@@ -56,7 +56,7 @@ it.each([
   'PYTHONPATH',
   'npm_config_script_shell',
   'TRIVET_TOKEN',
-])('refuses the risky environment variable %s unless the user allows it', (name) => {
+])('trivet run refuses to set a dangerous environment variable unless --allow names it: %s', (name) => {
   expect(variables({ [name]: 'x' }, 'text/plain', ['HOME'])).toMatchObject({
     values: new Map(),
     refusals: [expect.stringContaining(`--allow ${name}`)],
@@ -76,7 +76,7 @@ it('refuses values that are not text', () => {
   )
 })
 
-it('accepts environment variables up to a size with which a command can still start, and refuses larger ones', () => {
+it('trivet run refuses a value above 128 KiB, or variables above 512 KiB in total, so that the command can still start', () => {
   const longest = 'x'.repeat(128 * 1024 - 3)
   const most = { A: longest, B: longest, C: longest, D: longest.slice(32) }
   expect(variables(most).refusals).toEqual([])

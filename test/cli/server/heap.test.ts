@@ -53,7 +53,7 @@ it("V8's young generation stays small at startup, and grows only to a limit unde
   expect(await medianYoungMb('', module)).toBeGreaterThan(bounded)
 }, 30_000)
 
-it('sets only flags that this V8 knows', async () => {
+it('every V8 flag that the server sets exists in the running version of Node.js', async () => {
   const source = await readFile(join(import.meta.dirname, '../../../src/cli/server/heap.ts'), 'utf8')
   const flags = source.match(/(?<=setFlagsFromString\(.--(?:no-)?)(?!no-)[a-z-]+/g) ?? []
   const { stdout } = await promisify(execFile)(process.execPath, ['--v8-options'])
@@ -61,7 +61,7 @@ it('sets only flags that this V8 knows', async () => {
   expect(flags.filter((flag) => !stdout.includes(`  --${flag} (`))).toEqual([])
 })
 
-it('garbage collections count as frequent while the last three happened within two seconds', () => {
+it('the server considers garbage collection frequent if the last three collections happened within two seconds', () => {
   const rate = new CollectionRate(3, 2000)
   const isFrequent = [0, 1000, 1999, 2500, 4500, 4600, 4700].map((at) => {
     rate.add(at)

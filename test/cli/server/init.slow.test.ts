@@ -59,7 +59,7 @@ describe('trivet init', () => {
     expect(printed).not.toContain(secret)
   })
 
-  it('gives consecutive ports to nodes on one loopback address, for a rehearsal', async () => {
+  it('gives consecutive ports to nodes that all run on 127.0.0.1', async () => {
     const cwd = await temporaryDirectory()
     const { stdout } = await trivet(['init', 'n1=127.0.0.1', 'n2=127.0.0.1', 'n3=127.0.0.1'], { cwd })
     expect(stdout.toString()).not.toContain('scp')
@@ -126,7 +126,7 @@ describe('trivet init --join', () => {
     return loadConfig(join(clusterDirectory, 'cluster.yml'), {}).nodes
   }
 
-  it('adds a node with its key and the ports and TLS of the others, and prints how to join it', async () => {
+  it("adds a node to cluster.yml with a new peer key and the other nodes' ports and TLS, and prints the command to join", async () => {
     const cwd = await temporaryDirectory()
     await trivet(
       ['init', 'n1=10.0.0.1', 'n2=10.0.0.2', '--tls', '--http-port', '8001', '--p2p-port', '8101'],
@@ -167,7 +167,7 @@ describe('trivet init --join', () => {
     return { cwd, add, before: await nodesOf(cwd) }
   }
 
-  it('gives a replaced node a new key, once its old key is removed', async () => {
+  it("generates a new peer key for an existing node name only after that node's old directory was deleted", async () => {
     const { cwd, add, before } = await clusterDirectory('n1=10.0.0.1', 'n2=10.0.0.2')
     await expect(add('n2=10.0.0.9')).rejects.toThrow(
       /^n2 is in the file already, and .*cluster\/n2 has its key\./,
@@ -182,7 +182,7 @@ describe('trivet init --join', () => {
     expect(n2?.peer).not.toBe(before[1]?.peer)
   })
 
-  it('changes nothing when it rejects a node', async () => {
+  it("changes no file if the new node's address or the cluster directory is invalid", async () => {
     const { cwd, add, before } = await clusterDirectory('n1=10.0.0.1')
     await expect(add('n3=10.0.0.1')).rejects.toThrow(/^10\.0\.0\.1 is the machine of n1/)
     await expect(add('n3')).rejects.toThrow(/^A node must be NAME=HOST/)

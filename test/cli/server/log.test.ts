@@ -72,7 +72,7 @@ it('takes the log level from a flag, else from the environment, else from the fi
   )
 })
 
-it('finds the last error of a process, even if the log ends in a partial line', async () => {
+it("reads a process's last error message from the log file, even if the file ends in a partial line", async () => {
   const directory = await temporaryDirectory()
   expect(await readLastError(directory, process.pid)).toBeUndefined()
   const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })

@@ -60,7 +60,7 @@ async function refusalOf(data: string): Promise<string> {
 }
 
 describe('trivet recover', () => {
-  it('without --force prints the state, the possible loss and the plan, and changes nothing', async () => {
+  it('without --force, only prints the state of the node and which writes a recovery could lose', async () => {
     const http = await unreachableAddresses()
     const { data, peer } = await stoppedNodeDirectory(http)
     const before = await readdir(data)
@@ -116,7 +116,7 @@ describe('trivet recover', () => {
     expect((await trivet(['recover'])).status).toBe(2)
   })
 
-  it('refuses the directory of a running node, and that of another node', async () => {
+  it("refuses a data directory that a running node uses, or whose data belongs to another node's peer key", async () => {
     const { data, peer } = await stoppedNodeDirectory(await unreachableAddresses())
     const running = await open(data, peer)
     expect(await refusalOf(data)).toMatch(/ is in use by another process: stop that one first\.$/m)

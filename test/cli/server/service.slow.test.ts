@@ -55,7 +55,7 @@ async function running(data: string, behaviour?: string, stdio?: 'pipe' | 'ipc')
 }
 
 for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-  it(`drains, stops and leaves no pid file on ${signal}`, async () => {
+  it(`a node drains its requests, stops and removes its pid file on ${signal}`, async () => {
     const data = join(await temporaryDirectory(), 'n1')
     const { child, ended } = await running(data)
     child.kill(signal)
@@ -83,7 +83,7 @@ it('stops cleanly when its parent and the reader of its output are gone', async 
   expect(await pidIn(data)).toBeUndefined()
 })
 
-it('a node ignores a second SIGINT that follows the first at once, as under npm, but exits immediately on a later SIGINT', async () => {
+it('a node treats two SIGINTs in quick succession as one, but a later second SIGINT makes it exit at once', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const patient = await running(data)
   patient.child.kill('SIGINT')
@@ -203,7 +203,7 @@ it('reports in one sentence that the log file cannot be opened', async () => {
   expect(stderr).toMatch(/^The log .*node\.log cannot be opened: EISDIR.*\n$/)
 })
 
-it('prints a fatal error once, without its causes', async () => {
+it("a node prints only the message of a fatal error to stderr, and writes the error's causes to the log file", async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { ended } = start(data, 'because')
   expect(await ended).toMatchObject({ status: 1, stdout: '', stderr: 'The disk failed.\n' })
@@ -211,7 +211,7 @@ it('prints a fatal error once, without its causes', async () => {
   expect(log.err).toMatchObject({ message: 'The disk failed.', cause: { message: 'EIO\nat the disk' } })
 })
 
-it('exits with one sentence on a fatal error', async () => {
+it('after a fatal error, a node exits with status 1 and a one-line message', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = start(data, 'fatal')
   expect(await ended).toMatchObject({ status: 1, stderr: 'The disk failed.\n' })

@@ -113,7 +113,7 @@ describe('a start is refused before anything is changed', () => {
     expect(await readdir(at.data)).toEqual(['peer.key'])
   })
 
-  it('refuses to start when --found-without names this node or an unknown node', async () => {
+  it('refuses to start when --found-without, which skips a node at bootstrap, names this node or an unknown node', async () => {
     const at = await setUpNode()
     expectRefusal(
       await start(at, '--found-without', 'n1'),

@@ -60,7 +60,7 @@ async function makeReadOnly(directory: string): Promise<void> {
 }
 
 describe('trivet import', () => {
-  it('writes nothing in a dry run or from a malformed file, and keeps keys with --if-absent', async () => {
+  it('writes nothing in a dry run or from a malformed file, and overwrites no existing key with --if-absent', async () => {
     const { cwd, sh, store, hasValue } = await setUp()
     await store.set('k1', 'newer')
     await writeFile(join(cwd, 'good'), table(3))
@@ -77,7 +77,7 @@ describe('trivet import', () => {
     expect([await hasValue('k0', 'v\n0'), await hasValue('k1', 'newer')]).toEqual([true, true])
   })
 
-  it('resumes an interrupted CSV import after the last batch, with the same line numbers', async () => {
+  it("resumes a failed CSV import after the last written batch, and still reports errors with the file's line numbers", async () => {
     const { cwd, sh, store, client } = await setUp()
     await writeFile(join(cwd, 'f'), `${table(1200)}big,${'x'.repeat(large.length + 1)}\n`)
     for (const line of ['trivet import f --dry-run', 'trivet import f'])

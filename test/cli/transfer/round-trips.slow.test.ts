@@ -118,46 +118,49 @@ function drawSets(random: Random, store: string): Operation[] {
   })
 }
 
-it.each([1, 2])('keeps every key through export, backup and revert, with seed %i', async (seed) => {
-  const random = new Random(seed)
-  const { client, trivet, contents, write, directory } = await setUp(seed)
-  // The stores have a default TTL, which must not be applied to the keys that have no TTL.
-  for (const name of ['source', 'imported', 'restored'])
-    await client.createStore({ name, ttl: '1d', history: '1h' })
-  await write(drawSets(random, 'source'))
-  const state = await contents('source')
-  const exported = join(directory, 'export')
-  const backup = join(directory, 'backup')
+it.each([1, 2])(
+  'random keys stay identical through an export and import, a backup and restore, and a revert: seed %i',
+  async (seed) => {
+    const random = new Random(seed)
+    const { client, trivet, contents, write, directory } = await setUp(seed)
+    // The stores have a default TTL, which must not be applied to the keys that have no TTL.
+    for (const name of ['source', 'imported', 'restored'])
+      await client.createStore({ name, ttl: '1d', history: '1h' })
+    await write(drawSets(random, 'source'))
+    const state = await contents('source')
+    const exported = join(directory, 'export')
+    const backup = join(directory, 'backup')
 
-  expect(await trivet('export', exported, '--store', 'source')).toEqual([])
-  expect(await trivet('import', exported, '--store', 'imported', '--dry-run')).toEqual([])
-  expect(await trivet('import', exported, '--store', 'imported')).toEqual([])
-  expect(await contents('imported')).toEqual(state)
+    expect(await trivet('export', exported, '--store', 'source')).toEqual([])
+    expect(await trivet('import', exported, '--store', 'imported', '--dry-run')).toEqual([])
+    expect(await trivet('import', exported, '--store', 'imported')).toEqual([])
+    expect(await contents('imported')).toEqual(state)
 
-  expect(await trivet('backup', backup)).toEqual([])
-  expect(await trivet('restore', backup, '--store', 'source', '--into', 'restored')).toEqual([])
-  expect(await contents('restored')).toEqual(state)
+    expect(await trivet('backup', backup)).toEqual([])
+    expect(await trivet('restore', backup, '--store', 'source', '--into', 'restored')).toEqual([])
+    expect(await contents('restored')).toEqual(state)
 
-  const { revision: to } = await client.store('source').delete('absent')
-  const altered = state.map(({ key }): Operation => {
-    const target = { store: 'source', key: Buffer.from(key) }
-    return random.happens(0.5)
-      ? { type: 'delete', ...target }
-      : { type: 'touch', ...target, ttl: random.pick([1, 60_000]) }
-  })
-  await write([...altered, ...drawSets(random, 'source')])
-  // Retry the revert, because a key that expires during it would count as changed.
-  await eventually(async () =>
-    expect(await trivet('revert', '--store', 'source', '--all', '--to', `${to}`, '--yes')).toEqual([]),
-  )
-  expect(await contents('source')).toEqual(state)
+    const { revision: to } = await client.store('source').delete('absent')
+    const altered = state.map(({ key }): Operation => {
+      const target = { store: 'source', key: Buffer.from(key) }
+      return random.happens(0.5)
+        ? { type: 'delete', ...target }
+        : { type: 'touch', ...target, ttl: random.pick([1, 60_000]) }
+    })
+    await write([...altered, ...drawSets(random, 'source')])
+    // Retry the revert, because a key that expires during it would count as changed.
+    await eventually(async () =>
+      expect(await trivet('revert', '--store', 'source', '--all', '--to', `${to}`, '--yes')).toEqual([]),
+    )
+    expect(await contents('source')).toEqual(state)
 
-  const empty = await setUp(seed)
-  expect(await empty.trivet('restore', backup)).toEqual([])
-  expect(await empty.contents('source')).toEqual(state)
-})
+    const empty = await setUp(seed)
+    expect(await empty.trivet('restore', backup)).toEqual([])
+    expect(await empty.contents('source')).toEqual(state)
+  },
+)
 
-it('imports CSV without the columns of --ignore-column', async () => {
+it('trivet import skips the CSV columns that --ignore-column names', async () => {
   const { client, trivet, directory } = await setUp(3)
   const file = join(directory, 'table')
   await writeFile(file, 'note,key,value,ttl\nold,a,1,never\n')

@@ -27,7 +27,7 @@ it('describes a refused member removal as an attempt, not as done', () => {
   )
 })
 
-it('shows the stored token type "component" as "service token"', () => {
+it('the dashboard\'s audit log calls a token of the internal type "component" a "service token"', () => {
   expect(auditSentence({ action: 'token-create', details: { name: 'web', type: 'component' } })).toBe(
     'Created the service token web',
   )

@@ -26,7 +26,7 @@ it.each([
   // A node keeps reporting the leader for a moment after it has lost contact with the other nodes.
   ['down', 'No quorum', 'not a majority', [up, up, down, down], true],
 ])(
-  'the dashboard rates a cluster\'s health by its members and its leader: level %s, title "%s", detail "%s"',
+  'the dashboard derives a cluster\'s health from how many members are up and whether there is a leader: %s, "%s", "%s"',
   (level, title, detail, members, hasLeader) => {
     const cluster = {
       cluster: 'c',

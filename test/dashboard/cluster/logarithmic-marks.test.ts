@@ -8,6 +8,9 @@ it.each([
   { values: [0.05, 60_000], marks: [0.01, 1, 100, 10_000, 1_000_000] },
   { values: [5, 5], marks: [5, 10] },
   { values: [undefined, 0], marks: [1, 2] },
-])('chooses two to six round axis ticks that enclose the latencies $values', ({ values, marks }) => {
-  expect(logarithmicTicks(values)).toEqual(marks)
-})
+])(
+  "a latency chart's logarithmic axis gets a few round tick marks that enclose all values: $values",
+  ({ values, marks }) => {
+    expect(logarithmicTicks(values)).toEqual(marks)
+  },
+)

@@ -13,13 +13,13 @@ it.each([
   ['{ "a":1}\r\n', '{ "a":2}\n', '{ "a":2}\r\n', 'application/json'],
   ['\ufeff[1] // note', '\ufeff[2] // note', '\ufeff[2] // note', 'application/json'],
 ])(
-  "the editor keeps a value's original line endings and compact JSON layout when it saves an edit: %j, edited to %j, gives %j",
+  "the dashboard's editor keeps a value's line endings and compact JSON layout when it saves an edit: %j, %j, %j",
   (stored, edited, expected, type) => {
     expect(draftOf(stored, type).toStored(edited)).toBe(expected)
   },
 )
 
-it('the editor saves an unedited value byte for byte, and an edited value as the user saw it', async () => {
+it("the dashboard's editor saves an unedited value byte for byte, and reopens an edited value exactly as it was typed", async () => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', '\r', '\n') })
   await fc.assert(
     fc.property(text, text, (stored, other) => {

@@ -128,7 +128,7 @@ it.concurrent('the shopping cart example works across several tabs, and keeps th
   })
 }, 120_000)
 
-it.concurrent('a page keeps its lock and an exact counter through ten login renewals and a failover', async () => {
+it.concurrent('a browser page keeps its lock and counts every increment once while its login is renewed ten times and the leader fails', async () => {
   await using nodes = await startShopCluster('ttl: 3s')
   const bundle = await rolldown({ input: join(import.meta.dirname, 'renewals-page.ts'), platform: 'browser' })
   const [{ code }] = (await bundle.generate()).output

@@ -18,14 +18,14 @@ describe('the dashboard', () => {
     expect(page.url()).not.toContain(token)
   })
 
-  it("the first page shows the cluster's name, health and size, and loads neither a chart nor the editor", async () => {
+  it("the start page shows the cluster's health and size without loading a chart or the code editor", async () => {
     await page.getByText('in 1 store').waitFor()
     expect(await page.getByRole('banner').textContent()).toMatch(/Trivet.*Healthy/)
     expect(await page.locator('canvas').count()).toBe(0)
     expect(asked.filter(({ url }) => url.endsWith('ace.js'))).toEqual([])
   })
 
-  it('the dashboard follows a link that is clicked before the first paint', async () => {
+  it('a navigation link works even if it is clicked before the page is first painted', async () => {
     const hasty = await open(token)
     await hasty.addInitScript(`new MutationObserver((_, observer) => {
       const link = document.querySelector('nav a[href="#/stores"]')

@@ -77,9 +77,9 @@ function asked(name: string): Asked {
   return { endpoints: nodes.apis.map(({ address }) => address.url), token, name }
 }
 
-describe('a store in a page', () => {
+describe('the SDK in a browser page', () => {
   for (const name of Object.keys(scenarios)) {
-    it(`the SDK in a browser page passes the store scenario: ${name}`, async () => {
+    it(`passes each test of the shared key-value test suite: ${name}`, async () => {
       await page.evaluate(
         (task) => (globalThis as unknown as { run(task: unknown): Promise<void> }).run(task),
         asked(name),
@@ -88,9 +88,9 @@ describe('a store in a page', () => {
   }
 })
 
-describe('a store in a worker', () => {
+describe('the SDK in a web worker', () => {
   for (const name of Object.keys(scenarios)) {
-    it(`the SDK in a web worker passes the store scenario: ${name}`, async () => {
+    it(`passes each test of the shared key-value test suite: ${name}`, async () => {
       const outcome = await page.evaluate(inWorker, asked(name))
       expect(outcome).toBe('done')
     })
@@ -104,7 +104,7 @@ describe('one endpoint', () => {
     return tab.evaluate((args) => (globalThis as unknown as PageGlobals).call(...args), args)
   }
 
-  it('eight browser tabs can watch through one endpoint, and ordinary calls to that endpoint still succeed', async () => {
+  it('eight browser tabs can each keep a watch open to one node without blocking ordinary requests to that node', async () => {
     // All pages use one browser context, because only then do they share connections, as tabs do.
     await using context = await browser.newContext()
     const { endpoints, token } = asked('')

@@ -17,7 +17,7 @@ import {
 const root = join(import.meta.dirname, '../../..')
 const runnable = manualPages().flatMap(blocksOf).filter(isRunnable)
 
-it('every runnable code block of the manual is assigned to a test, or is marked as not run', () => {
+it('every runnable code block in the docs is assigned to a test that runs it, or is marked as not run', () => {
   expect(runnable.length).toBeGreaterThan(200)
   const forgotten = runnable.filter((block) => !block.isMarkedNotRun && testOf(block) === undefined)
   const advice =
@@ -26,7 +26,7 @@ it('every runnable code block of the manual is assigned to a test, or is marked 
 })
 
 it.each(Object.entries(partsByTest))(
-  'a test file to which code blocks of the manual are assigned loads those blocks: %s',
+  'each test file that is meant to run code blocks from the docs really loads those blocks: %s',
   (test, parts) => {
     expect(readFileSync(join(root, test), 'utf8')).toContain('examplesFor(import.meta.filename)')
     const assigned = runnable.filter((block) => testOf(block) === test)
@@ -34,13 +34,18 @@ it.each(Object.entries(partsByTest))(
   },
 )
 
-it.each(manualPages())('the Markdown reader finds every fenced code block of %s', (page) => {
-  const fences = readFileSync(join(root, page), 'utf8').match(/^[ >]*(```|~~~)/gm) ?? []
-  const found = blocksOf(page).flatMap(({ text, prints }) => (prints === undefined ? [text] : [text, prints]))
-  expect(found.length * 2).toBe(fences.length)
-})
+it.each(manualPages())(
+  "the parser for the docs' examples finds every fenced code block of a page: %s",
+  (page) => {
+    const fences = readFileSync(join(root, page), 'utf8').match(/^[ >]*(```|~~~)/gm) ?? []
+    const found = blocksOf(page).flatMap(({ text, prints }) =>
+      prints === undefined ? [text] : [text, prints],
+    )
+    expect(found.length * 2).toBe(fences.length)
+  },
+)
 
-it('the Markdown reader recognizes annotations, expected outputs, illustrations and indented code blocks', () => {
+it('the parser for the docs\' examples reads each code block with its expected output and its "not run" or "fails" comment', () => {
   const markdown = [
     '## Steps',
     '1. Try it:',

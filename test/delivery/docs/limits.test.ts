@@ -154,7 +154,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
   })
 })
 
-it('the docs give the correct limits for a logged-in user whose share of the resources is 1%', () => {
+it("the docs' example limits for a user with a 1% share equal 1% of the limits in the source", () => {
   expectRows(read('docs/reference/shares.md'), {
     resource: [1],
     'number of leases': [onePercent(leases['leases of a token'])],

@@ -63,7 +63,7 @@ describe('the pages of the docs', () => {
     expect(missing).toEqual([])
   })
 
-  it("the docs' walk through a write and a read names only functions that exist", () => {
+  it('every method that docs/internals/architecture.md mentions exists in the source', () => {
     const files = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
     const sources = files
       .filter((file) => file.endsWith('.ts'))

@@ -97,7 +97,7 @@ const store = await client.open('default')
   return (whole ? '' : before) + auth + code.replace(/endpoints: \[.*?\]/, `endpoints: ${endpoints}`)
 }
 
-describe('the concepts, the SDK, the recipes, the history and the adapters in the manual', () => {
+describe('the SDK examples in the docs', () => {
   it("the manual's SDK examples compile", async () => {
     const files = await Promise.all(
       examples.map(async ({ code }, index) => {
@@ -120,7 +120,7 @@ describe('the concepts, the SDK, the recipes, the history and the adapters in th
   })
 
   for (const { name, code } of examples) {
-    it(`prints the documented output: ${name}`, async () => {
+    it(`an example prints the output that the docs show for it: ${name}`, async () => {
       const file = join(directory, `${name.replaceAll(/\W+/g, '-')}.ts`)
       const text = program(code).replaceAll(
         /'(trivet\/[\w-]+)'/g,

@@ -173,7 +173,7 @@ it('the chart restarts pods when a setting changes, but not when scaling', async
   expect(await pod('config.limits.valueBytes=8388608')).not.toEqual(await pod('replicas=3'))
 })
 
-it('the chart sets TRIVET_RESTORED only in the pods that the value restoredVolumes lists', async () => {
+it('the chart marks a pod as restored from a volume snapshot only if the Helm value restoredVolumes lists that pod', async () => {
   const values =
     'readReplicas=2,restoredVolumes.trivet-0=2027-01-31,restoredVolumes.trivet-2=b,restoredVolumes.trivet-read-1=c'
   const directory = await temporaryDirectory()
@@ -203,7 +203,7 @@ it.for([
   await expect(render(values)).rejects.toThrow(reason)
 })
 
-it('the chart renders the same manifests when `helm upgrade --reuse-values` keeps the defaults of 0.3.0', async () => {
+it('the chart renders the same manifests with the values.yaml of release 0.3.0, as `helm upgrade --reuse-values` needs', async () => {
   const copy = await temporaryDirectory()
   await cp(chart, copy, { recursive: true })
   await writeFile(
@@ -219,7 +219,7 @@ it('the chart passes common values such as labels and annotations through to the
   expect(Object.values(common).filter((text) => !given.includes(text) || plain.includes(text))).toEqual([])
 })
 
-it('the chart puts every object in the namespace, and renders no random Secret', async () => {
+it("the chart puts every object in the release's namespace, and leaves creating the Secret to the cluster instead of rendering one", async () => {
   const objects = parsed(
     await $`helm template trivet ${chart} --namespace 123 --set ${allSwitches},existingSecret=`,
   )
@@ -251,7 +251,7 @@ it('two aliases of the chart in a parent chart get separate objects, and each ca
   ).toEqual(['sessions-featureflags', 'sessions-sessions'])
 })
 
-it('the chart accepts only release names with which the nodes can start', async () => {
+it('the chart rejects a Helm release name that is too long, or that would give invalid node names', async () => {
   const template = (name: string) =>
     $`helm template ${name} ${chart} --set readReplicas=16,backup.enabled=true`
   for (const name of ['fix--login', '1st', 'v1.2', 'a'.repeat(34)])
@@ -290,7 +290,7 @@ it('the chart stops all pods and jobs when replicas is 0', async () => {
   expect(await render(values)).not.toContain('-setup')
 })
 
-it('the chart raises the default memory limit to a larger memory request', async () => {
+it('the chart raises the memory limit to match a memory request that exceeds the default limit', async () => {
   const { spec } = await resource('StatefulSet', 'trivet', 'resources.requests.memory=1.5G')
   expect(spec.template.spec.containers[0].resources.limits.memory).toBe('1.5G')
 })

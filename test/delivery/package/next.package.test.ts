@@ -168,7 +168,7 @@ it.each([
   },
 )
 
-it('the Next.js adapter serves each build its own pages in a rolling deploy, and loses no revalidation in an outage', async ({
+it('with the Next.js cache adapter, two builds in a rolling deploy each serve their own pages, and no revalidation is lost in an outage', async ({
   annotate,
 }) => {
   const measure = async (phase: string, instance: Instance) => {

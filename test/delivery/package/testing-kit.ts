@@ -109,7 +109,7 @@ export function testKit(installed: () => Promise<string>): void {
   const chaos = ['../node_modules/.bin/trivet', 'chaos', '--seed', '1', '--nodes', '3', '--threads', '0']
   const nodeTest = ['--test', '--test-reporter=spec', '../shop/shop.test.ts', '../real-time.test.mjs']
 
-  it('the testing kit finds the three bugs of the example shop, and passes once they are fixed', async () => {
+  it('simulation tests written with trivet/testing find three deliberate bugs in the example shop, and pass on the fixed shop', async () => {
     const runs = [
       await start('oldest', nodeTest, { SHOP: 'buggy' }),
       await start('current', nodeTest),
@@ -122,7 +122,7 @@ export function testKit(installed: () => Promise<string>): void {
     expect(fixed).toMatchObject({ status: 0, files: [] })
   })
 
-  it('the installed trivet chaos begins with a kill and a partition, and names the faults that it skips', async () => {
+  it('trivet chaos from the installed package kills and partitions nodes, and lists the fault types that it skips', async () => {
     const run = await start('oldest', [...chaos, '--seconds', '5', '--rate', '40'])
     const { status, stdout, stderr, files } = await run.ended
     expect(stdout + stderr).toMatch(/skipped disk-full, .*1\. kill.*2\. partition.*No violation/s)

@@ -9,7 +9,7 @@ import { bootstrapRecord, secrets } from '../../support/bootstrap.ts'
 import { FakeNode } from '../../support/fake-node.ts'
 import { serveRedis } from '../../support/serve-node.ts'
 
-it('assigns all slots to one node, but accepts commands on any node', async () => {
+it('Redis Cluster clients see one master that owns all hash slots, so multi-key commands and MULTI work', async () => {
   const node = await FakeNode.start(bootstrapRecord)
   const limits = { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes }
   const server = await serveRedis(node, { limits })
@@ -50,7 +50,7 @@ it('computes slots as the Redis Cluster specification does', () => {
   expect(slots).toEqual([12_739, 12_182, 12_182, 12_182, 9500, 0])
 })
 
-it('advertises a node by its public host and its Redis port', () => {
+it('a node whose Redis port listens on all interfaces advertises the host name of its HTTP URL to Redis clients', () => {
   const at = (http: string, host: string) => hostAndPortText(clientAddressOf(http, { host, port: 7201 }))
   expect(at('https://n1.example:7001', '0.0.0.0')).toBe('n1.example:7201')
   expect(at('http://[fd00::1]:7001', '::')).toBe('[fd00::1]:7201')

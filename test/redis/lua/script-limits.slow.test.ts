@@ -89,7 +89,7 @@ it('a Lua script reads, writes and returns values of 1 MiB', async () => {
   expect(await client.send('GET runs')).toBe('$1')
 })
 
-it('a Lua script obeys the grants and limits of its token, even for undeclared keys', async () => {
+it("a Lua script obeys its token's grants and the store's size limit, even for keys that it does not declare in KEYS", async () => {
   const tenant = await server.open('carts', secrets.tenant)
   const reader = await server.open('carts', secrets.reader)
   expect(await tenant.send(script("return redis.call('incr', KEYS[1])", own))).toBe(':1')

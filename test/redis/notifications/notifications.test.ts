@@ -126,7 +126,7 @@ it('rejects a whole SUBSCRIBE command if one of its channels is unsupported', as
   await expect(tenant.subscribe('__keyspace@0__:elsewhere')).rejects.toThrow('NOPERM')
 })
 
-it('restricts the commands of a RESP2 subscriber', async () => {
+it('refuses GET but answers PING on a RESP2 connection that has subscribed to a channel', async () => {
   const { send, received } = raw()
   send(`AUTH ${secrets.admin}`)
   send('SUBSCRIBE __keyspace@0__:k')
@@ -192,7 +192,7 @@ it('lets the `redis` client cache a key until it changes', async () => {
   await eventually(async () => expect(await client.get('d')).toBe('3'))
 })
 
-it('tracks keys according to the options of CLIENT TRACKING', async () => {
+it('sends invalidations according to the BCAST, PREFIX, NOLOOP and OPTIN options of CLIENT TRACKING', async () => {
   const url = `redis://default:${secrets.admin}@127.0.0.1:${server.port}`
   const client = createClient({ url, RESP: 3, emitInvalidate: true })
   await client.connect()

@@ -45,10 +45,10 @@ async function append(commandMs: number) {
   return { hasPaused, isInWorker, replies, size: batch.keyStates.get('key')?.size }
 }
 
-it('evaluates many quick commands on the calling thread, and yields to the event loop', async () => {
+it('a long batch of fast Redis commands runs on the calling thread, which yields to the event loop in between', async () => {
   expect(await append(0.03)).toEqual({ hasPaused: true, isInWorker: false, replies: count, size: count })
 })
 
-it('moves a script that takes too long to a worker thread before it changes any key', async () => {
+it('a batch of Redis commands that runs too long is handed to a worker thread, with its keys still unchanged', async () => {
   expect(await append(1)).toMatchObject({ isInWorker: true, size: undefined })
 })

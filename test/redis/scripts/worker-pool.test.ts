@@ -21,7 +21,7 @@ it('a tenant with many tokens gets no more worker time than a tenant with one to
   expect(wereRunning).toEqual(['a1', 'a2', 'b1', 'c1'])
 })
 
-it('alternates between the scripts of two logged-in users, even if one user has many secrets', async () => {
+it('the worker pool takes turns between the scripts of two users, even if one user submits scripts under many tokens', async () => {
   const pool = new WorkerPool(listeningLogger())
   for (const tokenHash of ['a1', 'a2', 'a3', 'b1'])
     void pool.run({ jobs: [{ tokenHash, team: 'users', consumer: tokenHash[0] }] } as unknown as ScriptBatch)

@@ -33,8 +33,8 @@ async function serve(shared?: FakeNode) {
   return { node, service, server, port, open }
 }
 
-describe('requests of several connections for one key', () => {
-  it('combines requests from several connections for the same key into fewer log commands', async () => {
+describe('Redis requests from several connections for the same key', () => {
+  it('are batched into fewer Raft commands than there are requests', async () => {
     const { node, open } = await serve()
     const clients = await Promise.all(range(40).map(open))
     const commands = vi.spyOn(node, 'executeMany')
@@ -46,7 +46,7 @@ describe('requests of several connections for one key', () => {
     expect(commands.mock.calls.flatMap(([list]) => list).length).toBeLessThan(40)
   })
 
-  it('a request that is combined with others takes effect once, even if another fails or its client disconnects', async () => {
+  it('each take effect once, even if another request in the same batch fails or its client disconnects', async () => {
     const { open } = await serve()
     const gone = await open()
     const one = await open()
@@ -75,7 +75,7 @@ describe('requests of several connections for one key', () => {
   })
 })
 
-it('sends the writes of a pipeline as one command, so that none overtakes another', async () => {
+it('the writes of a Redis pipeline are committed together at one revision, so that none overtakes another', async () => {
   const { node, open } = await serve()
   const client = await open()
   await client.send('SET lock mine')
@@ -112,7 +112,7 @@ it('a subscriber that disconnects while SUBSCRIBE is still running leaves no lis
 })
 
 it.each([false, true])(
-  'moves a busy node-redis cluster client to another node before the server closes (useReplicas: %s)',
+  'a busy node-redis cluster client moves to another node without errors when its server shuts down (useReplicas: %s)',
   async (useReplicas) => {
     const first = await serve()
     const both = [first, await serve(first.node)]

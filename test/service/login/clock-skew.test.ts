@@ -51,10 +51,13 @@ it.each<[string, Clocks]>([
     "one of two voters is behind, and a cache keeps the issuer's keys",
     { voters: [-1, 0], cluster: 0, issuer: -1 },
   ],
-])("a login judges a JWT's validity period correctly even though a clock is wrong: %s", async (_, clocks) => {
-  expect(await resultsAt(clocks)).toEqual(['admitted', 'refused', 'refused'])
-})
+])(
+  'a login accepts a valid JWT, and refuses one outside its validity period, even if one of the clocks is wrong: %s',
+  async (_, clocks) => {
+    expect(await resultsAt(clocks)).toEqual(['admitted', 'refused', 'refused'])
+  },
+)
 
-it("a node leaves a login undecided while it knows too few voters' clocks to judge the JWT's validity period", async () => {
+it("a node neither accepts nor refuses a JWT while it lacks the voters' clock readings, which it needs to check the expiry", async () => {
   expect(await resultsAt({ cluster: 0, issuer: 0 })).toEqual(['undecided', 'undecided', 'undecided'])
 })

@@ -81,8 +81,8 @@ it('a login writes no entry into the audit log', async () => {
   expect((await admin.audit()).entries).toEqual(entries)
 })
 
-describe('the service token that mints the tokens of a login rule', () => {
-  it("refuses a login unless the rule has a service token that may mint the rule's grants", async () => {
+describe("the parent token of a login rule, from which users' tokens are created", () => {
+  it('a JWT login is refused unless the parent token exists and may hand out the grants of the rule', async () => {
     await admin.mintToken({ name: 'plain', stores: ['default'] })
     await minter('narrow', 'users/bob/')
     await using team = connect({ endpoints, token: (await minter('team')).secret })
@@ -99,7 +99,7 @@ describe('the service token that mints the tokens of a login rule', () => {
     expect(await statusOf((await post('narrow', { sub: 'bob' }))['secret'])).toBe(200)
   })
 
-  it('refuses a login if an unrelated token already has the name that the login would use', async () => {
+  it("a JWT login is refused if an unrelated token already has the name that the user's token would get", async () => {
     await minter('taken')
     await using ann = loginOf('taken', 'ann')
     const { name } = (await ann.me()).principal
@@ -109,7 +109,7 @@ describe('the service token that mints the tokens of a login rule', () => {
     await expect(ann.me()).rejects.toMatchObject({ code: 'token-exists' })
   })
 
-  it("revoking a login rule's service token ends all logins by that rule", async () => {
+  it("revoking the parent token invalidates the users' tokens, and blocks new logins by that rule", async () => {
     await minter('revoked')
     const { secret } = await post('revoked')
     await admin.revokeToken('revoked')
@@ -118,7 +118,7 @@ describe('the service token that mints the tokens of a login rule', () => {
       expect(await post('revoked', {}, url)).toMatchObject({ code: 'access-denied' })
   })
 
-  it("logged-in users lose a grant as soon as the login rule's service token loses it", async () => {
+  it('logged-in users lose a grant as soon as the parent token loses that grant', async () => {
     await minter('changed')
     await using ann = loginOf('changed', 'ann')
     await ann.store('default').set('users/ann/k', 'v')
@@ -132,7 +132,7 @@ describe('the service token that mints the tokens of a login rule', () => {
   })
 })
 
-it('a user whose token was revoked can log in again, and gets a new token that cannot mint', async () => {
+it('a user whose token was revoked can log in again, and gets a new token that cannot create other tokens', async () => {
   await using bob = loginOf('web', 'auth0|bob')
   const store = bob.store('default')
   const watch = store.watch({ key: 'users/auth0|bob/n' })
@@ -169,7 +169,7 @@ it("one user's exhausted quota of leased keys does not block another user", asyn
   await attach(20)
 })
 
-it('a client keeps its lease, lock, watch and idempotency key when its login secret expires', async () => {
+it('a logged-in client keeps its lease, lock, watch and idempotency key when its short-lived secret expires and is renewed', async () => {
   let lose = false
   const lossy: Fetch = async (url, init) => {
     const response = await fetch(url, init)
@@ -218,7 +218,7 @@ it.concurrent('logins work through a failover, even at a node whose own clock is
 })
 
 it.concurrent.each([0, 2])(
-  'reloads the login rules on SIGHUP with %i threads, and `trivet login` prints a secret',
+  'a node reloads its login rules on SIGHUP, and `trivet login` then exchanges a JWT for a working secret: %i worker threads',
   async (threads) => {
     await using cluster = await startProcessCluster({ nodes: 1, threads })
     const reload = async (logins: object[]) => {

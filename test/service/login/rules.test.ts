@@ -24,7 +24,7 @@ const web = {
 }
 const withPrefix = (prefix: string) => ({ stores: [{ store: 'default', prefix }] })
 
-it('reads the claim values of a login rule as strings, and fills in the defaults', () => {
+it('a login rule in cluster.yml is parsed with its defaults, and claim values such as 007 stay strings', () => {
   const text =
     '- { name: pods, issuer: kubernetes, audience: a, require: { id: 007, ref: [a, b] }, stores: [carts], forget: 1h, share: 0.5% }'
   expect(read(text, { KUBERNETES_SERVICE_HOST: '::1', KUBERNETES_SERVICE_PORT: '9' })).toEqual({
@@ -107,7 +107,7 @@ it('refuses two login rules with the same name, and more than 100 rules', () => 
   expect(read(JSON.stringify(many)).errors).toEqual([expect.stringContaining('at most 100 rules')])
 })
 
-it('lists the settings of a login rule that the previous release does not support', () => {
+it('the config parser lists the settings of a login rule that the previous release would not understand', () => {
   const fields = { issuer: 'any', keys: web.issuer, audienceClaim: 'azp', contains: { groups: 'staff' } }
   const { errors, newKeys } = read(JSON.stringify([{ ...web, ...fields, ...withPrefix('{sub:encoded}/') }]))
   expect(errors).toEqual([])
@@ -133,7 +133,7 @@ describe('the warnings about login rules', () => {
     [{ issuer: 'https://accounts.google.com', require: { email_verified: true } }, 1],
     [{ issuer: 'accounts.google.com', keys: web.issuer }, 1],
   ])(
-    'a login rule gets a warning only if it admits every account of a public provider: %j gets %i warnings',
+    'a login rule causes a warning only if any account at a public provider such as GitHub could log in: %j, %i warnings',
     async (fields, count) => {
       expect(await warningsFor(fields)).toEqual(
         Array(count).fill(expect.stringMatching(/r0 admits everybody/)),
@@ -150,7 +150,7 @@ describe('the warnings about login rules', () => {
     ['users/x{sub}/', {}, 1],
     ['{sub}/', {}, 1],
   ])(
-    "two login rules get a warning only if their users' key prefixes can overlap: users/{sub}/ and %s with %j get %i warnings",
+    'two login rules cause a warning only if different users could get overlapping key prefixes: %s, %j, %i warnings',
     async (prefix, fields, count) => {
       expect(await warningsFor({}, { ...withPrefix(prefix), ...fields })).toHaveLength(count)
     },

@@ -97,8 +97,8 @@ async function serve(...logins: readonly LoginRule[]) {
   }
 }
 
-describe('a JWT', () => {
-  it('exchanges a valid JWT for a secret, and logs its subject and token', async () => {
+describe('a login with a JWT', () => {
+  it("returns a 15-minute secret for a valid JWT, and logs the subject and the name of the user's token", async () => {
     const issuer = await startIssuer()
     const { post, send, logger } = await serve(issuer.rule('web'))
     const jwt = await issuer.sign({ sub: 'auth0|4711' })
@@ -133,10 +133,13 @@ describe('a JWT', () => {
     expect(JSON.stringify(logger.lines)).not.toContain(jwt.split('.')[2])
   })
 
-  it.each(['RS256', 'PS256', 'ES384', 'EdDSA'])('accepts a JWT that is signed with %s', async (alg) => {
-    const issuer = await startIssuer({ alg })
-    expect(await (await serve(issuer.rule('web'))).tryLogin(issuer.sign())).toBe('ok')
-  })
+  it.each(['RS256', 'PS256', 'ES384', 'EdDSA'])(
+    'accepts each supported signature algorithm: %s',
+    async (alg) => {
+      const issuer = await startIssuer({ alg })
+      expect(await (await serve(issuer.rule('web'))).tryLogin(issuer.sign())).toBe('ok')
+    },
+  )
 
   it("accepts a JWT only if the issuer's own key has signed it", async () => {
     const issuer = await startIssuer()
@@ -236,7 +239,7 @@ describe('a JWT', () => {
 })
 
 describe('the conditions of a rule', () => {
-  it("a login rule's `contains` also matches a value in a list or a nested claim, but its `require` does not", async () => {
+  it('a `contains` condition matches a JWT claim that is a list or is nested, but a `require` condition needs an exact top-level value', async () => {
     const issuer = await startIssuer()
     const { tryLogin, service } = await serve()
     const table: readonly (readonly [string, object, string])[] = [
@@ -267,7 +270,7 @@ describe('the conditions of a rule', () => {
     }
   })
 
-  it('a JWT must meet all conditions of its login rule, which may read the audience from another claim than `aud`', async () => {
+  it('a JWT is refused if it fails any one condition of its login rule, including an audience in a custom claim', async () => {
     const issuer = await startIssuer()
     const contains = [
       ['groups', ['staff']],
@@ -283,7 +286,7 @@ describe('the conditions of a rule', () => {
   })
 })
 
-describe('the explanation of a login', () => {
+describe('the endpoint that explains a login', () => {
   it('tells only an admin why a JWT would be accepted or refused, and creates no token', async () => {
     const issuer = await startIssuer()
     const contains = [['groups', ['staff']]] as const
@@ -307,7 +310,7 @@ describe('the explanation of a login', () => {
     }
   })
 
-  it('explains a login that fails on a missing rule, an unusable service token, or unreachable issuer keys', async () => {
+  it("gives the reason if the login rule is missing, its parent token is unusable, or the issuer's keys cannot be fetched", async () => {
     const issuer = await startIssuer()
     const broken = await startIssuer()
     broken.discovery = { issuer: 'another' }
@@ -328,8 +331,8 @@ describe('the explanation of a login', () => {
   })
 })
 
-describe('a subject', () => {
-  it('allows a slash in a subject with {sub:encoded}, and gives each subject a distinct prefix', async () => {
+describe('a login, given the subject of a JWT', () => {
+  it('percent-encodes the subject for {sub:encoded}, so that a subject with a slash gets its own key prefix', async () => {
     const issuer = await startIssuer()
     const grants = [{ ...wholeStoreGrants[0], prefix: 'users/{sub:encoded}/' }]
     const { tokenOf, tryLogin } = await serve(issuer.rule('web', { grants }))
@@ -407,7 +410,7 @@ describe('a subject', () => {
   })
 })
 
-describe("an issuer's keys", () => {
+describe('a node that fetches the signing keys of a JWT issuer', () => {
   const failing: RequestListener = (_, response) => response.writeHead(500).end()
 
   it("caches an issuer's keys, and refetches them for unknown key ids at most every ten seconds", async () => {
@@ -450,7 +453,7 @@ describe("an issuer's keys", () => {
     ['no id', undefined, 'not-ready'],
     ['the id of the old key', 'first', 'unauthenticated'],
   ])(
-    "a login accepts a JWT with the issuer's new signing key once the node may refetch the keys, if the new key has: %s",
+    "accepts a JWT signed with the issuer's new key after ten seconds, whatever id the new key has: %s",
     async (_, kid, meanwhile) => {
       const issuer = await startIssuer()
       const { tryLogin, time } = await serve(issuer.rule('web'))
@@ -493,7 +496,7 @@ describe("an issuer's keys", () => {
     expect(await tryLogin(issuer.sign())).toBe('ok')
   })
 
-  it('refuses the JWT of another tenant, even if both tenants share their signing keys', async () => {
+  it('refuses a JWT whose iss claim names another issuer, even if both issuers share their signing keys', async () => {
     const issuer = await startIssuer()
     const keys = issuer.url + keysPath
     const { tryLogin } = await serve(
@@ -503,7 +506,7 @@ describe("an issuer's keys", () => {
     expect(await tryLogin(issuer.sign({ iss: 'other' }), 'other')).toBe('ok')
   })
 
-  it("tries only the first five of an issuer's keys that share a key id", async () => {
+  it("if more than five of an issuer's keys share a key id, only JWTs signed with the first five are accepted", async () => {
     const issuer = await startIssuer()
     issuer.keys = await Promise.all(Array.from({ length: 6 }, () => newKey('same')))
     const { tryLogin } = await serve(issuer.rule('web'))
@@ -511,7 +514,7 @@ describe("an issuer's keys", () => {
     expect(results.map((one) => one.split(':')[0])).toEqual([...Array(5).fill('ok'), 'unauthenticated'])
   })
 
-  it('fetches signing keys from a configured URL, and treats different URLs as different issuers', async () => {
+  it('a login rule can name the URL of the signing keys, and the same subject gets a different token for each URL', async () => {
     const issuer = await startIssuer()
     const another = await startIssuer()
     const keys = JSON.stringify({ keys: issuer.keys.map(({ jwk }) => jwk) })
@@ -661,7 +664,7 @@ it("fetches Kubernetes' signing keys only from the API server, using the pod's t
   expect(elsewhere.requests).toEqual([])
 })
 
-it('the login rate limit counts distinct users, and ignores forged or repeated JWTs', async () => {
+it('the limit on logins per second counts distinct users, so forged or repeated JWTs cannot use it up', async () => {
   const issuer = await startIssuer()
   const forger = await startIssuer()
   const { tryLogin, time } = await serve(issuer.rule('web'), issuer.rule('other'))

@@ -110,8 +110,8 @@ describe.each<Mode>([
   'a client thread of the leader',
   'a follower whose leader has no interpreter',
   'a node in a cluster with older members',
-])('scripts evaluated by %s (rule 30)', (mode) => {
-  it('counts every increment of a hot key from every node, and evaluates the scripts in batches', async () => {
+])('server-side scripts, evaluated by %s (rule 30)', (mode) => {
+  it('150 concurrent scripts that increment one key from all nodes each count once, and are evaluated in batches', async () => {
     const { run, hooks, events, get } = await setUp(mode)
     const replies = await Promise.all(range(150).map((at) => run([['increment', 'n']], { at })))
     expect(new Set(replies.flat())).toEqual(new Set(range(150).map((n) => n + 1)))
@@ -120,7 +120,7 @@ describe.each<Mode>([
     if (mode !== 'a node in a cluster with older members') expect(events).toHaveLength(150)
   })
 
-  it('runs a script again if its key has changed during a slow evaluation', async () => {
+  it('a script is evaluated again if another client changes its key during a slow evaluation', async () => {
     const { run, hooks, set } = await setUp(mode)
     await set('n', '1')
     hooks.next = () => set('n', '10')
@@ -143,7 +143,7 @@ describe.each<Mode>([
     expect(await get('n')).toBe(String(done.plain + done.scripts))
   })
 
-  it('completes a script although plain writers keep changing many of its keys', async () => {
+  it('a script completes even though ordinary writes keep changing many of its keys', async () => {
     const { cluster, leader, run } = await setUp(mode)
     const keys = range(300).map((n) => `k${n}`)
     let isDone = false
@@ -156,7 +156,7 @@ describe.each<Mode>([
     await Promise.all(writers)
   })
 
-  it('loads the keys and values that a script did not declare', async () => {
+  it('a script can read and write keys that it did not declare in advance', async () => {
     const { run, set, get } = await setUp(mode)
     await Promise.all([set('pointer', 'n'), set('n', '5')])
     await Promise.all(
@@ -167,7 +167,7 @@ describe.each<Mode>([
     expect(await get('n')).toBe('25')
   })
 
-  it('checks each script against its own token, and fails one script without failing the others', async () => {
+  it('each script in a batch is authorized by its own token, and one failing script does not fail the others', async () => {
     const { run } = await setUp(mode)
     const count = ['increment', 'cart/n'] as const
     const keys = [Buffer.from('cart/n')]
@@ -190,13 +190,13 @@ describe.each<Mode>([
     expect(await run([count])).toEqual([3])
   })
 
-  it("withholds a script's reply if its token was revoked during the evaluation (rule 20)", async () => {
+  it("a script's reply is withheld if its token is revoked during the evaluation (rule 20)", async () => {
     const { run, hooks, write } = await setUp(mode, 1)
     hooks.next = () => write({ type: 'revokeToken', token: admin, name: 'cart' })
     await expect(run([['get', 'cart/n']], { token: cart })).rejects.toMatchObject({ code: 'unauthenticated' })
   })
 
-  it('lets exactly one of several scripts that watch the same key succeed', async () => {
+  it('if several scripts WATCH the same key and then write it, exactly one succeeds', async () => {
     const { run, set } = await setUp(mode)
     const watched = new Map([['n', (await set('n', '1')).revision]])
     const replies = await Promise.all(
@@ -205,7 +205,7 @@ describe.each<Mode>([
     expect(replies.filter(([reply]) => reply === 'watch-failed')).toHaveLength(8)
   })
 
-  it('lets scripts read, write and return large values, and frees their memory afterwards (rule 25)', async () => {
+  it('scripts can read, write and return large values, and their memory is freed afterwards (rule 25)', async () => {
     const { run, set, get, budget } = await setUp(mode, 1)
     const value = 'x'.repeat(MiB)
     await set('a', value)
@@ -231,8 +231,8 @@ describe.each<Mode>([
   })
 })
 
-describe('a script (rule 30)', () => {
-  it('gives each write a new revision when a script writes the same key in several steps', async () => {
+describe('a server-side script (rule 30)', () => {
+  it('that sets and deletes one key in several steps produces a watch event for each step', async () => {
     const { run, events } = await setUp('the leader', 1)
     const pair = [
       ['set', 'k', 'v'],
@@ -244,7 +244,7 @@ describe('a script (rule 30)', () => {
     expect(events).toEqual(range(3).flatMap(() => ['set k', 'delete k']))
   })
 
-  it("a script's write keeps the TTL that a concurrent touch has set", async () => {
+  it('that increments a key keeps the TTL that another client sets while the script runs', async () => {
     const { cluster, leader, run, hooks, set } = await setUp()
     await set('n', '1')
     hooks.next = () => cluster.change(leader, { type: 'touch', key: 'n', ttl: 3_600_000 }, 60_000)
@@ -252,7 +252,7 @@ describe('a script (rule 30)', () => {
     expect((await cluster.read(leader, 'n', 60_000))?.expires).toBeDefined()
   })
 
-  it('a script returns a reply of 1 MiB intact, even if a concurrent write makes the script run again', async () => {
+  it('returns a reply of 1 MiB intact, even if a concurrent write makes the script run again', async () => {
     const { run, hooks, set } = await setUp('a client thread of the leader')
     const value = 'x'.repeat(MiB)
     await set('a', value)
@@ -268,7 +268,7 @@ describe('a script (rule 30)', () => {
     expect([count, read === value]).toEqual([11, true])
   })
 
-  it("a script's listing of keys is still correct at the moment when the script commits", async () => {
+  it('that lists a prefix also sees a key that another client adds before the script commits', async () => {
     const { run, hooks, set } = await setUp()
     await Promise.all([set('p/1', ''), set('p/2', ''), set('q', '')])
     // Only the second evaluation has loaded the listing, so the concurrent write happens then.
@@ -286,7 +286,7 @@ describe('a script (rule 30)', () => {
     ).toEqual(['p/0', 'p/2', 'p/3'])
   })
 
-  it('a script waits while the memory budget for scripts is exhausted, and runs once memory is free (rule 25)', async () => {
+  it('waits while the memory budget for scripts is exhausted, and runs once memory is free (rule 25)', async () => {
     const { cluster, leader, run, set, budget } = await setUp('the leader', 1)
     await set('n', '1')
     const other = budget.scripts.reservation(admin)
@@ -301,20 +301,20 @@ describe('a script (rule 30)', () => {
     expect(await running).toEqual([2])
   })
 
-  it('applies a script once when the leadership moves during its evaluation', async () => {
+  it('takes effect once even if the leader changes during its evaluation', async () => {
     const { cluster, leader, followers, run, hooks, get } = await setUp()
     hooks.next = () => cluster.node(leader).transferLeadership(followers[1] ?? '', wait())
     expect(await run([['increment', 'n']])).toEqual([1])
     expect([hooks.batches.length, await get('n')]).toEqual([2, '1'])
   })
 
-  it("evaluates a script on another node when the leader's evaluator closes", async () => {
+  it('still takes effect once if the script evaluator that is running it shuts down', async () => {
     const { all, run, hooks } = await setUp('a client thread of the leader')
     hooks.next = () => new Promise(() => all.at(-1)?.close())
     expect(await run([['increment', 'n']])).toEqual([1])
   })
 
-  it('lets a script write and delete 10,000 keys at once, but no more than the limit', async () => {
+  it('can write and delete 10,000 keys at once, but no more than the limit', async () => {
     const { cluster, leader, run } = await setUp('a client thread of the leader', 1)
     await run(range(10_000).map((n) => ['set', `k${n}`, 'v']))
     expect(await run(range(10_000).map((n) => ['delete', `k${n}`]))).not.toContain(false)
@@ -324,7 +324,7 @@ describe('a script (rule 30)', () => {
     expect(cluster.node(leader).state.revision).toBe(2)
   })
 
-  it('refuses a script that nodes of an older version could not apply', async () => {
+  it('is refused if it lists keys or writes over 1,000 keys while some members still run an older release', async () => {
     const { run } = await setUp('a node in a cluster with older members', 1)
     await expect(run(range(1001).map((n) => ['set', `k${n}`, '']))).rejects.toThrow(
       'at most 1000 keys until every member',
@@ -334,7 +334,7 @@ describe('a script (rule 30)', () => {
 })
 
 describe('a read of several keys (rule 31)', () => {
-  it('reads many keys at one revision, even if the result crosses threads in several messages', async () => {
+  it('returns values from a single revision during concurrent writes, even if the result is several MiB', async () => {
     const { run, call } = await setUp('a client thread of the leader', 1)
     const names = ['first', 'a', 'b', 'c', 'last']
     await run(['a', 'b', 'c'].map((key) => ['set', key, 'x'.repeat(MiB)]))
@@ -356,7 +356,7 @@ describe('a read of several keys (rule 31)', () => {
     await writing
   })
 
-  it('runs a read-only script with undeclared keys at one revision, and without a log entry', async () => {
+  it('a read-only script sees all keys at one revision, even undeclared keys, and writes no log entry', async () => {
     const { cluster, leader, run, hooks } = await setUp('the leader', 1)
     let index = 0
     hooks.next = async () => {

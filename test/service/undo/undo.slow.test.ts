@@ -196,7 +196,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual(before)
   })
 
-  it('a revert undoes a touch that has shortened a TTL or attached a lease', async () => {
+  it("a revert restores a key's earlier expiry after a touch has changed its TTL or attached the key to a lease", async () => {
     const to = await setAll('abc', 'good')
     const good = await contents()
     const lease = await clientOf(botToken).lease('1h')
@@ -223,7 +223,7 @@ describe('a revert', () => {
     expect(await store.getEntry('a')).not.toHaveProperty('expires')
   })
 
-  it('a revert deletes a key whose earlier value had expired or was leased', async () => {
+  it('a revert deletes a key, instead of restoring it, if its value at the target revision had expired or belonged to a lease', async () => {
     await using lease = await admin.lease('1h')
     await store.set('leased', 'good', { lease })
     await store.set('clock', '', { ttl: '1h' })
@@ -236,7 +236,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ clock: '' })
   })
 
-  it('a revert detaches a key from a new lease, but skips a key whose earlier value was leased', async () => {
+  it('a revert restores a key that was attached to a lease later, but skips a key that was already leased at the target revision', async () => {
     await using lease = await admin.lease('1h')
     await store.set('b', 'good', { lease })
     const to = await setAll('a', 'good')
@@ -246,7 +246,7 @@ describe('a revert', () => {
     expect(await texts()).toEqual({ a: 'good' })
   })
 
-  it("a revert's dry run over several pages predicts an exceeded quota", async () => {
+  it("a dry run of a large revert predicts how many keys would be skipped for exceeding the store's quota", async () => {
     for (const [at] of manyEntries.entries())
       if (at % 100 === 0) await store.setMany(manyEntries.slice(at, at + 100))
     const { revision } = await bot.deleteRange({ prefix: 'k/' })
@@ -296,7 +296,7 @@ describe('a revert', () => {
     })
   })
 
-  it("a revert needs a grant for its keys, and does not touch the keys of an app's other users", async () => {
+  it("a revert needs write access to the keys, and one user's revert in a Mattermost app leaves other users' keys alone", async () => {
     const to = await setAll('ab', 'good')
     await setAll('ab', 'bad')
     const reader = await storeAs({ name: 'reader', stores: [{ store: store.name, access: 'read' }] })
@@ -381,7 +381,7 @@ describe('a partial restore', () => {
     },
   )
 
-  it("a partial restore's dry run over several requests predicts an exceeded quota", async () => {
+  it("a dry run of a large partial restore predicts how many keys would be skipped for exceeding the store's quota", async () => {
     const backup = Buffer.concat(await framesOf(manyEntries))
     await admin.updateStore(store.name, { maxKeys: manyEntries.length - 1 })
     expect(await store.restore(backup, { dryRun: true })).toMatchObject({

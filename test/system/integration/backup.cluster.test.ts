@@ -77,7 +77,7 @@ test.concurrent('backup and restore, and export and import, preserve every key e
   )
 })
 
-test.concurrent('restoring the same backup twice repeats no fencing token, and resets every watch (rule 24)', async ({
+test.concurrent("after the same backup is restored twice, no lock's fencing token is reused, and open watches start over (rule 24)", async ({
   expect,
 }) => {
   await using cluster = await startProcessCluster({ nodes: 1 })

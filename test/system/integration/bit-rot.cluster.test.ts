@@ -50,7 +50,7 @@ it('corruption anywhere in a LevelDB table is found after a clean stop, before a
   expect(cluster.failures).toEqual([])
 })
 
-it('a full verification finds corrupt data that LevelDB has rewritten with valid checksums (rule 9)', async () => {
+it('the periodic full verification finds and repairs a row that is missing from LevelDB, although all checksums are valid (rule 9)', async () => {
   const { cluster, id, state } = await withTables()
   await using _ = cluster
   const level = await openLevel(state)

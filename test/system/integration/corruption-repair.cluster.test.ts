@@ -103,7 +103,7 @@ it.concurrent('a node keeps all keys and records no repair if a corrupt LevelDB 
   expect(await repairs(cluster)).toBe('absent')
 })
 
-it.concurrent('a running node rewrites a value file that was deleted under it', async () => {
+it.concurrent('a node recreates a file of large values that is deleted while the node runs, and loses no key', async () => {
   await using cluster = await filled(1)
   const path = join(cluster.data('n1'), 'state-0', '000001.values')
   await rm(path)
@@ -114,7 +114,7 @@ it.concurrent('a running node rewrites a value file that was deleted under it', 
   expect(await repairs(cluster)).toMatchObject({ repairs: [{ what: 'values' }, { what: 'values' }] })
 })
 
-it.concurrent('a node reuses an intact state that an older release quarantined as corrupt, but not one quarantined as diverged (rule 9)', async () => {
+it.concurrent('a node reuses a database that an older release wrongly set aside as corrupt, but not one that had diverged from the majority (rule 9)', async () => {
   await using cluster = await filled(1)
   const quarantine = (reason: string) => async (data: string) => {
     const why = `The state on this disk is damaged: ${reason}.`
@@ -134,7 +134,7 @@ it.concurrent('a node reuses an intact state that an older release quarantined a
   await expect(inspectStoppedNode(cluster.dataDirectory('n1'))).rejects.toThrow('not that of a majority')
 })
 
-it.concurrent('if all nodes have quarantined their states as corrupt, they verify them again and recover from one that passes (rule 9)', async ({
+it.concurrent('if every node has set its database aside as corrupt, the cluster recovers once one database passes a new check (rule 9)', async ({
   expect,
 }) => {
   await using cluster = await filled(3)
@@ -148,7 +148,7 @@ it.concurrent('if all nodes have quarantined their states as corrupt, they verif
   expect(ids.filter((id) => cluster.said(id, 'passes its check now').length > 0)).toEqual(['n2'])
 })
 
-it.concurrent('a node quarantines a state with a flipped bit, and uses the state again once the bit is restored', async () => {
+it.concurrent('a node stops using its database after a bit flips on disk, and uses the database again once the bit is flipped back', async () => {
   await using cluster = await filled(1)
   await restart(cluster)
   await cluster.stop('n1')

@@ -294,7 +294,7 @@ it("the guide's single production node keeps its keys through a crash", async ()
   expect(stdout).toMatch(/^alone$/m)
 })
 
-it('every code block of the manual that is assigned to this file has run', () => {
+it('the tests in this file have run every code block of the docs that is assigned to them', () => {
   expect([...remaining].map(placeOf)).toEqual([])
 })
 
@@ -341,7 +341,7 @@ it('the Kubernetes manifests are valid, if kubectl and kubernetes-validate are i
   await needed(context, 'kubernetes-validate', '--strict', join(folder, 'manifests.yaml'))
 })
 
-it('every node can start from the cluster.yml of the container deployments', async () => {
+it('the cluster.yml files for Docker Compose and Kubernetes each load as a valid cluster of three nodes', async () => {
   const compose = parse(await readFile(join(root, 'deploy/compose.yml'), 'utf8'), { merge: true })
   const env = {
     TRIVET_SECRET: 's'.repeat(32),

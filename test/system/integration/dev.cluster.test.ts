@@ -14,7 +14,7 @@ import { freePorts } from '../../support/ports.ts'
 
 const run = promisify(execFile)
 
-it('trivet dev prints commands that work, reports a dead node and how to restart it, and keeps all data', async () => {
+it('trivet dev starts three nodes, prints example commands that work, and says how to restart a node that has died', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-dev-'))
   const data = join(directory, 'data')
   const base = await freePorts(6)

@@ -161,7 +161,7 @@ it.concurrent('two nodes that have lost their data directories do not bootstrap 
   expect(await stale.text()).toBe('kept')
 })
 
-it.concurrent('with keys derived from one secret, a wiped member rejoins by itself, but a removed member needs a new key (rule 10)', async () => {
+it.concurrent('if peer keys are derived from a shared secret, a member with a wiped disk rejoins by itself, but a removed member needs a new key (rule 10)', async () => {
   await using cluster = await createProcessCluster({ settings: { secret: randomBytes(16).toString('hex') } })
   const text = await readFile(cluster.configPath, 'utf8')
   await writeFile(cluster.configPath, text.replace(/"peer": "\w+",/g, ''))

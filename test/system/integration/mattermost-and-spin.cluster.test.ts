@@ -108,7 +108,7 @@ describe("Mattermost's drivers", () => {
     expect([removed.status, await removed.text()]).toEqual([200, ''])
   })
 
-  it("Trivet's Mattermost driver isolates the bot's keys from the user's, and reports changes", async () => {
+  it("Trivet's Mattermost client keeps a bot's keys separate from a user's keys, and returns whether a set changed the value", async () => {
     const context = () => ({
       mattermost_site_url: `${next()}/`,
       bot_access_token: bot,
@@ -141,7 +141,7 @@ describe("Mattermost's drivers", () => {
 })
 
 describe('a Spin component', () => {
-  it("a Spin component's client passes Spin's conformance sequence", async () => {
+  it("the SDK passes the Spin framework's key-value conformance test, with each request sent to a different node", async () => {
     const turning = (url: string, init: RequestInit): Promise<Response> => {
       const { pathname, search } = new URL(url)
       return fetch(`${next()}${pathname}${search}`, init)

@@ -26,7 +26,7 @@ it('nodes with client threads lose and repeat no write when the leader dies', as
   expect(await store.getText('sum')).toBe(String(8 * 60))
 })
 
-it('the leader keeps its leadership while twenty clients send the most expensive bodies that the limits allow', async () => {
+it('the leader keeps its leadership while twenty clients keep sending 7 MB JSON bodies that are slow to parse', async () => {
   await using cluster = await startProcessCluster({ threads: 1 })
   const leader = await cluster.leader()
   const { term } = await cluster.fetchClusterStatus(leader)

@@ -3,7 +3,7 @@ import { listThroughout } from './listings.ts'
 import { replay } from './replay.ts'
 
 describe('replaying a generated log', () => {
-  it('replaying a log gives the same results and digests, however the work is scheduled (rule 21)', async () => {
+  it('applying the same log gives the same results and state hashes, however the work is scheduled (rule 21)', async () => {
     const seen = new Set<string>()
     for (let seed = 1; seed <= 60; seed++) {
       const { difference, happened } = await replay(seed)
@@ -29,7 +29,7 @@ describe('replaying a generated log', () => {
       expect([...seen]).toContainEqual(expect.stringMatching(name))
   })
 
-  it('a page of keys matches the revision that it reports, even while a log entry is half applied (rule 22)', async () => {
+  it('a key listing matches the revision that it reports, even while a large log entry is only partly applied (rule 22)', async () => {
     let within = 0
     for (let seed = 1; seed <= 30; seed++)
       within += await listThroughout(seed).catch((cause: unknown) => {

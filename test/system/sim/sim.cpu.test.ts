@@ -31,12 +31,15 @@ describe('the simulated cluster', () => {
     },
   )
 
-  it.each([3, 14])('two simulated runs of one seed have the same transcript hash (seed %i)', async (seed) => {
-    const first = await reportOf(seed)
-    const second = await runSeed(seed)
-    expect(first.hash).toBe(second.hash)
-    expect(first.events).toBe(second.events)
-  })
+  it.each([3, 14])(
+    'two simulated runs with the same seed produce exactly the same events: seed %i',
+    async (seed) => {
+      const first = await reportOf(seed)
+      const second = await runSeed(seed)
+      expect(first.hash).toBe(second.hash)
+      expect(first.events).toBe(second.events)
+    },
+  )
 
   it('different seeds produce different transcript hashes', async () => {
     const hashes = new Set<string>()
@@ -45,21 +48,24 @@ describe('the simulated cluster', () => {
   })
 })
 
-describe('the mutants', () => {
-  it.each(mutants)('the text that a planted bug replaces still exists in the source ($name)', (mutant) => {
-    const read = (file: string) =>
-      readFileSync(join(resolve(import.meta.dirname, '../../../src'), file), 'utf8')
-    for (const [file, text] of edited(mutant, read)) expect(text).not.toBe(read(file))
-  })
+describe('the bugs that are planted to test the simulator', () => {
+  it.each(mutants)(
+    "each bug's search-and-replace edit still applies to the current source: $name",
+    (mutant) => {
+      const read = (file: string) =>
+        readFileSync(join(resolve(import.meta.dirname, '../../../src'), file), 'utf8')
+      for (const [file, text] of edited(mutant, read)) expect(text).not.toBe(read(file))
+    },
+  )
 
-  it('a planted bug is rejected if the text that it replaces is missing or ambiguous', () => {
+  it('applying a bug fails if its search text occurs in the source file never or more than once', () => {
     const mutant = { name: 'some', edits: [{ file: 'a.ts', find: 'b', replace: 'c' }] }
     expect(edited(mutant, () => 'abd')).toEqual(new Map([['a.ts', 'acd']]))
     expect(() => edited(mutant, () => 'ad')).toThrow('which has it 0 times')
     expect(() => edited(mutant, () => 'abdb')).toThrow('which has it 2 times')
   })
 
-  it('planted bugs refer only to faults and liveness tests that exist', () => {
+  it('each bug names only fault types and liveness tests that the simulator has', () => {
     const known = new Set([...faults.map(({ name }) => name), ...livenessTestNames, undefined])
     const named = mutants.flatMap(({ focus }) => [...(focus?.faults ?? []), focus?.plan?.livenessTest])
     expect(named.filter((name) => !known.has(name))).toEqual([])

@@ -14,7 +14,7 @@ async function write(expected: ExpectedValues, outcome: 'acknowledged' | 'unknow
   return name
 }
 
-it("the soak's model rejects an overwritten value, a missing key, and a key that was never written", async () => {
+it("the soak test's checker rejects a stale value, a missing key, and a key that was never written", async () => {
   const expected = new ExpectedValues()
   const old = await write(expected, 'acknowledged')
   const current = await write(expected, 'acknowledged')
@@ -24,7 +24,7 @@ it("the soak's model rejects an overwritten value, a missing key, and a key that
   expect(() => expected.checkAll(new Map(Object.entries({ key: current, other: old })))).toThrow()
 })
 
-it("the soak's model lets a write without a response take effect late, but only once", async () => {
+it("the soak test's checker allows a write that got no response to take effect late, but only once", async () => {
   const expected = new ExpectedValues()
   const late = await write(expected, 'unknown')
   const overtaken = await write(expected, 'acknowledged')

@@ -32,7 +32,7 @@ function leak(minute: number): number {
   return minute / 3
 }
 
-describe('a curve that must stay level', () => {
+describe("the soak test's leak detection, on a metric that must not grow", () => {
   it.each<[string, Shape]>([
     ['peaks that grow above steady troughs', (minute) => 50 + (minute % 3 > 1.5 ? minute : 0)],
     ['a table that fills during the warm-up', (minute) => 100 * Math.min(minute, 10)],
@@ -40,7 +40,7 @@ describe('a curve that must stay level', () => {
     ['one step', (minute) => (minute < 45 ? 50 : 90)],
     ['a burst at the end', (minute) => (minute < 56 ? 50 : 500)],
     ['growth within the tolerance', (minute) => minute / 20],
-  ])('the growth check accepts a curve that shows no leak: %s', (_, shape) => {
+  ])('accepts a series of measurements that shows no leak: %s', (_, shape) => {
     expect(verdictOn(shape)).toBe('level')
   })
 
@@ -48,11 +48,11 @@ describe('a curve that must stay level', () => {
     ['a leak for each restart of another node', (minute) => 2 * Math.floor(minute / 8)],
     ['a leak that begins late', (minute) => Math.max(0, minute - 30)],
     ['a leak below spikes', (minute) => leak(minute) + (minute % 2 < 1 ? 500 : 0)],
-  ])('the growth check fails a curve that shows a leak: %s', (_, shape) => {
+  ])('fails a series of measurements that shows a leak: %s', (_, shape) => {
     expect(verdictOn(shape)).toBe('growing')
   })
 
-  it('the growth check tells a noisy sawtooth from the same sawtooth on top of a slow leak, for any period and phase', () => {
+  it('accepts a noisy sawtooth curve, but fails the same curve with a slow leak added, for any period and phase', () => {
     for (let seed = 1; seed <= 100; seed++) {
       const random = new Random(seed)
       const period = 0.7 + 3 * random.next()
@@ -63,44 +63,44 @@ describe('a curve that must stay level', () => {
     }
   })
 
-  it("the growth check tolerates a rise of up to a given fraction of the curve's initial level", () => {
+  it('tolerates a rise of up to a configured fraction of the initial value', () => {
     const rule = { ...level, share: 0.25 }
     expect(verdictOn((minute) => 100 + minute / 2, rule)).toBe('level')
     expect(verdictOn((minute) => 100 + 2 * minute, rule)).toBe('growing')
   })
 })
 
-it('the growth check lets a bounded measurement rise, and fails it only when even its minima exceed the bound', () => {
+it('the soak test lets a metric with an upper bound rise, and fails it only if the metric stays above the bound', () => {
   const rule = { type: 'bounded', bound: 70 } as const
   expect(verdictOn((minute) => minute, rule)).toBe('filling')
   expect(verdictOn(sawtooth, rule)).toBe('level')
   expect(verdictOn(() => 71, rule)).toBe('over-bound')
 })
 
-describe('a latency', () => {
+describe("the soak test's check for growing latency", () => {
   const slower: Shape = (minute) => 20 + minute
 
-  it('the growth check tolerates a latency that grows only as fast as the machine slows down', () => {
+  it('tolerates a latency that grows only as fast as the whole machine slows down', () => {
     expect(verdictOn(slower, level, (minute) => slower(minute) / 7)).toBe('busy-machine')
   })
 
-  it('the growth check fails a latency that grows faster than the machine slows down', () => {
+  it('fails a latency that grows faster than the whole machine slows down', () => {
     expect(verdictOn(slower, level, (minute) => 3 + minute / 60)).toBe('growing')
   })
 
-  it('a level latency passes the growth check while the machine becomes less busy', () => {
+  it('accepts a constant latency while the machine becomes less busy', () => {
     const idler: Shape = (minute) => 70 - minute
     expect(verdictOn(() => 20, level, idler)).toBe('level')
   })
 })
 
-it('the growth check fails a curve whose measurements have stopped, and gives no verdict on a short run', () => {
+it('the soak test fails a metric whose measurements stop halfway, and does not judge a run that is too short', () => {
   const points = pointsOf(() => 1).filter(({ seconds }) => seconds < hour / 2)
   expect(isFailure(judgeGrowth({ points, seconds: hour }, level))).toBe(true)
   expect(judgeGrowth({ points, seconds: minJudgedSeconds - 1 }, level).verdict).toBe('too-short')
 })
 
-it('the growth check reports a growing heap only on the node that the soak test never restarts', () => {
+it('the soak test reports a growing heap only for the one node that it never restarts', () => {
   const growingAt = (node: string): readonly string[] => {
     const records = [survivor, 'n2'].flatMap((id) =>
       pointsOf(id === node ? leak : () => 0).map(

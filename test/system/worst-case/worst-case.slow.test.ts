@@ -111,7 +111,7 @@ function sampleOfPairs(seed: string): (readonly [string, string])[] {
   return pairs.sort((left, right) => (rank(left) < rank(right) ? -1 : 1)).slice(0, 6)
 }
 
-test('every REST route has a row in the worst-case table', () => {
+test('every REST route has a worst-case cost test, or is listed as not measured', () => {
   // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
   const page = readFileSync(new URL('../../../docs/rest.md', import.meta.url), 'utf8')
   const [, table = ''] = /^## All routes\n(.*?)\n## /ms.exec(page) ?? []
@@ -121,7 +121,7 @@ test('every REST route has a row in the worst-case table', () => {
   expect([...Object.values(ofRoutes).flat(), ...unmeasuredRoutes].sort()).toEqual(routes.sort())
 })
 
-test('every Redis command has a row in the worst-case table', () => {
+test('every Redis command has an entry in the table of worst-case cost tests', () => {
   expect(Object.values(ofRedis).flat().sort()).toEqual([...commandTable.keys()].sort())
 })
 
@@ -141,7 +141,7 @@ describe('the worst case (rule 22)', () => {
   afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
 
   test.for(Object.entries(rows))(
-    'a request ten times as large costs at most proportionally more work, yields regularly, and retains little memory: %s',
+    'the work for a request grows at most linearly with its size, and neither blocks the event loop nor retains much memory: %s',
     async ([name, row]) => {
       const compare = async () => {
         const [small, large] = await Promise.all(states.map((state, at) => measure(state, row, at > 0)))
@@ -160,7 +160,7 @@ describe('the worst case (rule 22)', () => {
     },
   )
 
-  describe('the write of a bystander', () => {
+  describe('a small write by a bystander, while other clients send expensive requests', () => {
     const isAll = process.env['TRIVET_PAIRS'] === 'all'
     const small = () => states[0] ?? assert.fail('a node is missing')
     const alone = async (name: string) => {
@@ -187,7 +187,7 @@ describe('the worst case (rule 22)', () => {
     })
 
     test.for(crowdedRows.filter((name) => isAll || rowNamed(name).waitsForAdmission))(
-      "another client's write waits for only a few of 20 expensive requests, unless they bypass admission control: %s",
+      'waits behind only a few of 20 expensive requests if admission control covers that kind of request: %s',
       async (name) => {
         const work = await alone(name)
         const ahead = rowNamed(name).waitsForAdmission ? maxAhead : 2 * 20
@@ -199,7 +199,7 @@ describe('the worst case (rule 22)', () => {
     )
 
     test.for(isAll ? pairsOf(crowdedRows) : sampleOfPairs(process.env['TRIVET_SEED'] ?? '1'))(
-      "two expensive requests delay another client's write only in proportion to their work: %s, and %s",
+      'is delayed by two expensive requests only in proportion to their combined work: %s, and %s',
       async ([left, right]) => {
         const work = (await alone(left)) + (await alone(right))
         await checkWait([left, right], 2 * work)

@@ -26,7 +26,7 @@ const send = ({ endpoints, nodes, token }: Cluster, node: string, init: RequestI
 describe.each<[string, Mode]>([
   ['simulate', simulate],
   ['startCluster', inRealTime],
-])('the cluster of %s', (_name, run) => {
+])('a test cluster from %s', (_name, run) => {
   it('a test cluster keeps a value of 1 MiB through kills and restarts', () =>
     run({}, async (cluster) => {
       const store = storeOf(cluster)
@@ -150,7 +150,7 @@ describe.each<[string, Mode]>([
 })
 
 describe('startCluster', () => {
-  it('startCluster serves Redis with scripts, time jumps and lost responses, isolated from other clusters', async () => {
+  it('Redis clients of the test cluster see its time jumps and dropped responses, and a second cluster is unaffected', async () => {
     await using cluster = await startCluster()
     await using other = await startCluster({ nodes: 1 })
     const open = (url: string) => {
@@ -173,7 +173,7 @@ describe('startCluster', () => {
     expect(await redis.incr('n')).toBe(2)
   })
 
-  it('startCluster serves another process while the test blocks with fake timers, and frees its ports on close', async () => {
+  it("the cluster keeps answering another process while the test's thread is blocked, and stops listening when it is closed", async () => {
     vi.useFakeTimers()
     onTestFinished(() => void vi.useRealTimers())
     const cluster = await startCluster({ nodes: 1 })

@@ -54,7 +54,7 @@ const deleted: Result = { type: 'deleted' }
 const done: Result = { type: 'done', results: [written, written] }
 const found = (value: string): KeyResult => ({ type: 'found', value })
 
-it('the checker accepts a write with an unknown outcome if a later read returns its value, even with a touch in between', () => {
+it('the linearizability checker accepts a read of a value whose write had an unknown outcome, even after a TTL renewal in between', () => {
   const verdict = checkLinearizability(keyValueModel, [
     call(0, 1, both('1'), done),
     maybe(2, set('2')),
@@ -64,7 +64,7 @@ it('the checker accepts a write with an unknown outcome if a later read returns 
   expect(verdict.type).toBe('linearizable')
 })
 
-it('the model lets a touch assign a new version only in a store with history', () => {
+it("the linearizability checker lets a TTL renewal change a key's version only in a store that keeps history", () => {
   const after = (touched: Known, version: number) =>
     checkLinearizability(keyValueModel, [
       call(0, 1, set('1'), { type: 'written', version: 1 }),
@@ -374,7 +374,7 @@ describe('a history generated from a sequential store', () => {
     )
   })
 
-  it('the checker agrees with the reference checker on a generated history with one changed result', async () => {
+  it('the checker agrees with a brute-force checker on a valid history in which one result was altered', async () => {
     await fc.assert(
       fc.property(
         fc.oneof(
@@ -448,7 +448,7 @@ describe('a history of random answers', () => {
       lost === 0 ? maybe(from, operation) : call(from, from + length, operation, result as Result),
     )
 
-  it('the checker agrees with the reference checker on histories with random results', async () => {
+  it('the checker agrees with a brute-force checker on histories with random results', async () => {
     const verdicts = { true: 0, false: 0 }
     await fc.assert(
       fc.property(fc.array(random, { minLength: 1, maxLength: 6 }), (calls) => {
@@ -481,7 +481,7 @@ describe('a violation', () => {
     expect(judge(verdict.calls)).toBe('violation')
   })
 
-  it('the report of a violation also shows the later write of the value that was read', () => {
+  it('if a read returns a value before it was written, the violation report also shows that later write', () => {
     const verdict = checkLinearizability(keyValueModel, [
       { ...call(0, 1, get, found('1')), note: 'reader' },
       { ...call(2, 3, set('1'), written), note: 'writer' },
@@ -506,8 +506,8 @@ describe('a violation', () => {
   })
 })
 
-describe('the search', () => {
-  it('the search stays fast with many writes of unknown outcome to keys that a transaction connects', () => {
+describe("the linearizability checker's search", () => {
+  it('stays fast with 100 writes of unknown outcome on five keys that one transaction also writes', () => {
     const keys = ['a', 'b', 'c', 'd', 'e']
     const onKey = (key: string, value: string): Operation => ({ type: 'set', key, value })
     const calls: Known[] = keys.flatMap((key) =>
@@ -532,7 +532,7 @@ describe('the search', () => {
     expect(verdict.steps).toBeLessThan(1_000_000)
   })
 
-  it('the search ends as undecided when it runs out of steps', () => {
+  it('ends as undecided when it reaches its limit of steps', () => {
     const calls = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
     const verdict = checkLinearizability(keyValueModel, [...calls, call(2000, 2001, get, absent)], {
       maxSteps: 10_000,
@@ -540,7 +540,7 @@ describe('the search', () => {
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
-  it('the search stays fast with many unobserved writes of unknown outcome', () => {
+  it('stays fast with 200 writes of unknown outcome whose values no client ever reads', () => {
     const calls: Known[] = Array.from({ length: 200 }, (_, n) => maybe(n, set(`lost ${n}`)))
     for (let round = 0; round < 200; round++) {
       calls.push(call(1000 + round * 2, 1001 + round * 2, set(`v${round}`), written))
@@ -550,7 +550,7 @@ describe('the search', () => {
     expect(verdict.steps).toBeLessThan(100_000)
   })
 
-  it('the search handles a history of 20,000 calls', () => {
+  it('handles a history of 20,000 calls', () => {
     const plans = Array.from({ length: 20_000 }, (_, n) => ({
       kind: n,
       key: 0,
@@ -593,7 +593,7 @@ describe('the search', () => {
     expect(checkLinearizability(counter, [...lost, read(4)]).type).toBe('violation')
   })
 
-  it('the search checks all keys of a multi-key call together', () => {
+  it('finds a violation that shows only when all keys linked by multi-key calls are checked together', () => {
     type Move = { readonly from: string; readonly to: string }
     // A model for tests: one token is on one of the keys. A move takes it from one key to another, and
     // returns whether it was there.

@@ -30,7 +30,7 @@ describe('a read with maxStale', () => {
     [100, 'linearizable'],
     [99, 'violation'],
   ])(
-    'a read may miss a write that is 100 ms old only if its maxStale is at least 100 ms: %d ms gives %s',
+    'the checker accepts a stale read only if the write that it missed is no older than maxStale: %d ms, %s',
     (maxStale, verdict) => {
       let now = 0
       const history = new History(() => now)
@@ -61,7 +61,7 @@ describe('a history', () => {
     expect(parseHistory(serializeHistory(events))).toEqual(events)
   })
 
-  it('a history lets a call end only once', () => {
+  it('recording a second result for the same call throws an error', () => {
     const invocation = new History().invoke({ client: 'c', node: 'n', operation })
     invocation.ok({ type: 'written' })
     expect(() => invocation.info('late')).toThrow(/ends twice/)

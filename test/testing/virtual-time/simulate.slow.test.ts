@@ -79,7 +79,7 @@ describe('virtual time', () => {
       ).toBe(7)
     }))
 
-  it("a time jump fires an overdue interval once, and does not count towards the simulation's timeout", () =>
+  it("a jump of a year fires an overdue setInterval only once, and does not use up the simulation's timeout", () =>
     simulate({ ...single, timeout: '2s' }, async (cluster) => {
       const tick = vi.fn()
       setInterval(tick, 1000)
@@ -88,7 +88,7 @@ describe('virtual time', () => {
       expect(tick).toHaveBeenCalledTimes(6)
     }))
 
-  it("a time jump of exactly a key's TTL expires the key, whatever the cluster is doing", () =>
+  it("a time jump of exactly a key's TTL expires the key, even while the leader restarts", () =>
     simulate({ seeds: 8 }, async (cluster) => {
       const store = cluster.client().store('default')
       for (const ttl of ['1s', '1h', '30d']) {
@@ -213,7 +213,7 @@ describe('a failure', async () => {
     )
   })
 
-  it('a failed simulation drops the random faults that the failure does not need, and the remaining faults reproduce the failure', async () => {
+  it('a failed simulation shrinks its random faults to those that cause the failure, and these faults reproduce the failure', async () => {
     const options = { ...single, faults: ['kill'] } as const
     const test = async (cluster: Cluster) => {
       await cluster.advance('30s')
@@ -237,7 +237,7 @@ describe('a failure', async () => {
   })
 })
 
-it('timer functions that were saved before the run still pass their arguments in virtual time', async () => {
+it('timer functions that code captured before the simulation began still pass their arguments to the callback', async () => {
   const saved = {
     sleep: promisify(setTimeout),
     turn: promisify(setImmediate),
@@ -251,7 +251,7 @@ it('timer functions that were saved before the run still pass their arguments in
   expect(run?.value).toEqual(['a', 'b', 'c'])
 })
 
-it('timer functions that were saved before the run can repeat and be cleared in virtual time', async () => {
+it('setInterval and clearTimeout use virtual time even if code captured these functions before the simulation began', async () => {
   const saved = { setTimeout, clearTimeout, setInterval, clearInterval }
   const [run] = await simulate(single, async () => {
     const start = Date.now()
@@ -268,7 +268,7 @@ it('timer functions that were saved before the run can repeat and be cleared in 
   expect(run?.value).toEqual([100, 200])
 })
 
-it('Intl formats the virtual time in a simulation', () =>
+it('Intl.DateTimeFormat formats the simulated time, not the real time, when it is called without a date', () =>
   simulate(single, async (cluster) => {
     await cluster.jump('400d')
     const format = new Intl.DateTimeFormat('en')

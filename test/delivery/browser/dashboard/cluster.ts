@@ -170,7 +170,7 @@ export function clusterSteps(): void {
     await restored.close()
   })
 
-  it('every page fits a narrow window, even with long names, and truncates no secret', async () => {
+  it("every dashboard page fits a 360-pixel window, and cuts off neither a long store name nor a new token's secret", async () => {
     await using other = await client()
     await other.createStore({ name: 'a-store-with-a-name-that-is-wider-than-a-narrow-window' })
     onTestFinished(() => page.setViewportSize(size))

@@ -6,7 +6,7 @@ import { eventually } from '../../../../src/testing/eventually.ts'
 import { checkAccessibility, client, dialogButton, open, origin, page, paste, token } from './session.ts'
 
 export function historySteps(): void {
-  it('the dashboard shows the size by prefix, the load by token, and who deleted a prefix', async () => {
+  it('the Usage page shows the size of each prefix and the load of each token, and the Audit page shows who deleted a prefix', async () => {
     await using sdk = await client()
     await sdk.store('default').set('sized/deep/1', 'x'.repeat(100_000))
     await sdk.store('default').deleteRange({ prefix: '<b>/' })
@@ -39,7 +39,7 @@ export function historySteps(): void {
     await sdk.dropStore('photos')
   })
 
-  it("the dashboard lists and purges a key's versions, and refuses to restore one over a concurrent change", async () => {
+  it('the dashboard restores an earlier version of a key, unless another client changes the key while the dialog is open', async () => {
     await using other = await client()
     await other.createStore({ name: 'shop' })
     const store = other.store('shop')

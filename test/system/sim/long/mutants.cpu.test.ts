@@ -14,9 +14,12 @@ const max = 120
 // Each mutant runs in its own thread. Two run at a time, because this file is the slowest and would leave a
 // core idle at the end.
 describe.concurrent('the simulator', () => {
-  it.each(mutants)('catches the planted bug in which a node $name', async (mutant) => {
-    const caught = await runUntilCaught(mutant, { first: firstSeed(mutant), max })
-    process.stdout.write(`${mutant.name}: ${caught.type} after ${caught.seeds} seeds\n`)
-    expect(caught.type).toBe('caught')
-  })
+  it.each(mutants)(
+    "detects each bug that is deliberately planted in a node's source: $name",
+    async (mutant) => {
+      const caught = await runUntilCaught(mutant, { first: firstSeed(mutant), max })
+      process.stdout.write(`${mutant.name}: ${caught.type} after ${caught.seeds} seeds\n`)
+      expect(caught.type).toBe('caught')
+    },
+  )
 })

@@ -4,5 +4,5 @@
 import { it } from 'vitest'
 import { expectSeedsToPass } from './expect-seeds.ts'
 
-it('the simulator finds no violation in fifty or more seeds, which together cover the rare cases', () =>
+it('the cluster violates no invariant in fifty or more simulated runs with random faults (first set of seeds)', () =>
   expectSeedsToPass(1001))

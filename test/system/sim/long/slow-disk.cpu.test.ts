@@ -115,7 +115,7 @@ describe('a leader with an unhealthy disk', () => {
   )
 
   it.each(['LevelDB', 'value files'])(
-    'a leader transfers leadership when writes to its state hang, even though its log still works: %s (rule 14)',
+    'transfers leadership when writes to its database hang, even though writes to its Raft log still work: %s (rule 14)',
     (what) =>
       play(async ({ leader, write, successors }) => {
         const release =
@@ -140,7 +140,7 @@ describe('a leader with an unhealthy disk', () => {
     ['has a hung state', (leader: Machine) => leader.liveState?.state.hang()],
     ['stops', (leader: Machine) => leader.node?.stop()],
   ])(
-    'a leader never picks a voter whose state writes hang as its successor, even if the leader itself: %s (rule 14)',
+    'never hands leadership to a follower whose database writes hang, whatever makes the leader step down: %s (rule 14)',
     (_, fault) =>
       play(async ({ leader, second, third, write, successors }) => {
         second.liveState?.state.hang()
@@ -160,7 +160,7 @@ describe('a leader with an unhealthy disk', () => {
       expect(successors).toHaveLength(1)
     }))
 
-  it('a leader whose state writes hang transfers leadership even if its followers run an older release that reports no disk latency', () =>
+  it('transfers leadership when its database writes hang, even if its followers run an older release that reports no disk latency', () =>
     play(async ({ leader, second, third, write, successors }) => {
       second.reportsDisk = false
       third.reportsDisk = false
@@ -236,7 +236,7 @@ describe('a cluster with slow disks', () => {
       expect(alarms(leader)).toBe('')
     }))
 
-  it("leadership stops moving once every node has led, if each new leader's disk turns slow", () =>
+  it("if every node's disk turns slow as soon as that node leads, leadership stops moving after each node has led once", () =>
     play(async ({ cluster, write, successors }) => {
       for (let second = 0; second < 30; second++) {
         for (const machine of cluster.machines) delay(machine === cluster.leader ? 100 : 0, machine)

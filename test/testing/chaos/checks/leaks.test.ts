@@ -33,13 +33,13 @@ it.each([
   [{ bodies: 17 }, '17 bytes of the budget "bodies"'],
   [{ bodies: -17 }, '-17 bytes'],
 ])(
-  'the leak check reports an idle node that still holds checkpoints, descriptors or reserved memory: %j',
+  "the chaos test's leak check reports an idle node that still holds database checkpoints, file descriptors or reserved memory: %j",
   (held, text) => {
     expect(leaksIn(holdings(held), holdings({}))).toEqual([expect.stringContaining(text)])
   },
 )
 
-it('the leak check allows a newly opened file, and a checkpoint that a node keeps after it has sent a snapshot', () => {
+it("the chaos test's leak check does not report a newly opened file, or the checkpoint of a snapshot that the node has sent", () => {
   const held = holdings({ checkpoints: ['state-0/frozen/1'], sent: 9, more: ['/n1/log/2'] })
   expect(leaksIn(held, holdings({}))).toEqual([])
 })

@@ -45,7 +45,7 @@ it.each<Partial<Listing>>([
   { throughKey: 'a', items: [a3] },
   { afterKey: 'a', items: [b2] },
   { prefix: 'b', items: [b2] },
-])('the stream check accepts a correct listing: %j', (listing) => {
+])("the chaos test's checker accepts a key listing that agrees with the recorded writes: %j", (listing) => {
   expect(errorsOf({ listing })).toEqual([])
 })
 
@@ -60,9 +60,12 @@ it.each<[string, Partial<Listing>]>([
   ['others saw', { items: [{ ...a3, value: a1.value }, b2] }],
   ['(0 bytes)', { items: [{ type: 'set', key: 'a', revision: 3, size: 0 }, b2] }],
   ['was refused', { revision: 5, items: [a3, refused] }],
-])('the stream check reports a wrong listing: %s', (text, listing) => {
-  expect(errorsOf({ listing })).toEqual([expect.stringContaining(text)])
-})
+])(
+  "the chaos test's checker reports a key listing that contradicts the recorded writes: %s",
+  (text, listing) => {
+    expect(errorsOf({ listing })).toEqual([expect.stringContaining(text)])
+  },
+)
 
 it.each<[string, Change[]]>([
   ['misses the set of a', [b2, b4]],
@@ -72,11 +75,14 @@ it.each<[string, Change[]]>([
   ['revision 1 is out of place', [a1, b2, a3, b4]],
   ['r:50 at revision 5 was refused', [b2, a3, b4, refused]],
   ['delete of a at revision 5 was refused', [b2, a3, b4, { type: 'delete', key: 'a', revision: 5 }]],
-])('the stream check reports a wrong watch: %s', (text, changes) => {
-  expect(errorsOf({ watch: { changes } })).toEqual([expect.stringContaining(text)])
-})
+])(
+  "the chaos test's checker reports a watch that misses, repeats, reorders or invents a change: %s",
+  (text, changes) => {
+    expect(errorsOf({ watch: { changes } })).toEqual([expect.stringContaining(text)])
+  },
+)
 
-it('a delete with an unknown outcome explains a missing key, unless a watch shows that it did not happen', () => {
+it("the chaos test's checker accepts a key missing from a listing after a delete with an unknown outcome, unless a watch saw no delete", () => {
   const given = { listing: { revision: 5, items: [] }, unknown: { type: 'delete', key: 'a' } } as const
   expect(errorsOf(given)).toEqual([])
   expect(errorsOf({ ...given, watch: { toRevision: 5 } })).toEqual([

@@ -46,8 +46,8 @@ const set = (key: string, value: string, version: number): Done => [
   { type: 'written', version, created: version === 1 },
 ]
 
-describe('the verdict', () => {
-  it('the chaos verdict reports nothing for a correct run', () => {
+describe('the result check of a chaos run', () => {
+  it('reports nothing for a correct run', () => {
     const events = historyOf([
       set('a', 'x', 1),
       set('a', 'y', 2),
@@ -60,7 +60,7 @@ describe('the verdict', () => {
     expect(typesOf({ events, replicas })).toEqual([])
   })
 
-  it('the chaos verdict reports a stale read, and names its calls', () => {
+  it('reports a stale read, and names the client calls that prove it', () => {
     const events = historyOf([
       set('a', 'x', 1),
       set('a', 'y', 2),
@@ -74,14 +74,14 @@ describe('the verdict', () => {
     expect(violation?.calls).toContain(2)
   })
 
-  it('the chaos verdict reports an acknowledged write that the replicas lost or rolled back', () => {
+  it('reports an acknowledged write that the replicas lost or rolled back', () => {
     const events = historyOf([set('a', 'x', 1), set('a', 'y', 2)])
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual(['lost-write'])
     expect(typesOf({ events, replicas: [replica('n1', { a: ['x', 1] })] })).toEqual(['lost-write'])
     expect(typesOf({ events, replicas: [replica('n1', { a: ['z', 2] })] })).toEqual(['lost-write'])
   })
 
-  it('the chaos verdict reports a deleted key that reappears', () => {
+  it('reports a deleted key that reappears', () => {
     const events = historyOf([
       set('a', 'x', 1),
       [
@@ -93,7 +93,7 @@ describe('the verdict', () => {
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual([])
   })
 
-  it('the chaos verdict accepts that a write with an unknown outcome may have taken effect later', () => {
+  it('accepts that a write with an unknown outcome may have taken effect later', () => {
     const events = historyOf([set('a', 'x', 1), [{ type: 'delete', key: 'a' }, 'unknown']])
     expect(typesOf({ events, replicas: [replica('n1', {})] })).toEqual([])
     const later = historyOf([set('a', 'x', 1), [{ type: 'set', key: 'a', value: 'y' }, 'unknown']])
@@ -102,7 +102,7 @@ describe('the verdict', () => {
     expect(typesOf({ events: refused, replicas: [replica('n1', {})] })).toEqual(['lost-write'])
   })
 
-  it('the chaos verdict reports a write that took effect twice', () => {
+  it('reports a write that took effect twice', () => {
     const events = historyOf([
       set('a', 'x', 1),
       [
@@ -113,11 +113,11 @@ describe('the verdict', () => {
     expect(typesOf({ events })).toContain('duplicate')
   })
 
-  it('the chaos verdict reports two writes with the same revision', () => {
+  it('reports two writes with the same revision', () => {
     expect(typesOf({ events: historyOf([set('a', 'x', 1), set('b', 'y', 1)]) })).toContain('duplicate')
   })
 
-  it('the chaos verdict reports a lost or duplicated increment', () => {
+  it('reports a lost or duplicated increment', () => {
     const increment = { type: 'increment', key: 'n', by: 1 } as const
     const counted = (value: number): Done => [increment, { type: 'counted', value, version: value }]
     const events = historyOf([counted(1), counted(2), [increment, 'unknown'], [increment, 'refused']])
@@ -130,7 +130,7 @@ describe('the verdict', () => {
     expect(typesOf({ events: historyOf([counted(1), counted(1)]) })).toContain('not-linearizable')
   })
 
-  it("the chaos verdict reports replicas that differ in a key, a value, a key's revision or the last revision", () => {
+  it("reports replicas that differ in a key, a value, a key's revision or the last revision", () => {
     const one = replica('n1', { a: ['x', 1], b: ['y', 2] })
     for (const other of [
       replica('n2', { a: ['x', 1] }),
@@ -144,13 +144,13 @@ describe('the verdict', () => {
     }
   })
 
-  it('the chaos verdict compares the digests of replicas only at the same log index', () => {
+  it('does not report different state hashes as divergence if the replicas computed them at different log indexes', () => {
     const one = replica('n1', { a: ['x', 1] })
     expect(typesOf({ replicas: [one, { ...one, digest: { index: 2048, digest: 'e' } }] })).toEqual([])
     expect(typesOf({ replicas: [one, { ...one, digest: undefined }] })).toEqual([])
   })
 
-  it('the chaos verdict reports a crash, an unexpected response, two leaders in a term, and an unfinished run', () => {
+  it('reports a crash, an unexpected response, two leaders in a term, and an unfinished run', () => {
     expect(
       typesOf({ crashes: [{ node: 'n1', exitDescription: 'ended with status 1', output: 'why', time: 1 }] }),
     ).toEqual(['death'])
@@ -171,12 +171,12 @@ describe('the verdict', () => {
     injections: [{ fault: 'kill', description: 'killed n1', nodes: ['n1'], staysAvailable: writesGoOn }],
   })
 
-  it('the chaos verdict reports a fault from which the cluster did not recover', () => {
+  it('reports a fault from which the cluster did not recover', () => {
     const failed = { ...step({ startedAtMs: 0, healedAtMs: 1 }), failure: 'not within 60 s: n1' }
     expect(typesOf({ steps: [failed] })).toEqual(['not-recovered'])
   })
 
-  it('the chaos verdict reports stalled writes only while a majority is healthy', () => {
+  it('reports a long outage of writes only if a majority of the nodes was healthy during that time', () => {
     const events = historyOf([set('a', 'x', 1)])
     const long = { startedAtMs: 0, healedAtMs: 12_000, recoveredAtMs: 12_100 }
     expect(typesOf({ events, steps: [step(long)] })).toEqual(['unavailable'])
@@ -193,7 +193,7 @@ describe('the verdict', () => {
   })
 })
 
-describe('the verdict on resources', () => {
+describe('the result check of a chaos run, on repairs and memory', () => {
   const step = (number: number, corruption?: Corruption): StepRecord => ({
     number,
     startedAtMs: number * 100,
@@ -204,20 +204,20 @@ describe('the verdict on resources', () => {
   const steps = [step(1), step(2, { node: 'n1', dataPart: 'state', fileName: '7.ldb' }), step(3), step(4)]
   const repair = { node: 'n1', what: 'state', why: 'damaged', time: 210 } as const
 
-  it('the chaos verdict accepts one repair for each injected corruption, and reports a second repair', () => {
+  it('expects a node to repair itself once after an injected disk corruption, and reports a second repair', () => {
     expect(typesOf({ steps, repairs: [repair] })).toEqual([])
     expect(typesOf({ steps, repairs: [{ ...repair, time: 410, why: '7.ldb is corrupt' }] })).toEqual([])
     expect(typesOf({ steps, repairs: [repair, repair] })).toEqual(['repair'])
   })
 
   it.each([{ node: 'n2' }, { what: 'log' }, { time: 110 }, { time: 310 }] as const)(
-    'the chaos verdict reports a repair whose node, kind or time matches no injected corruption: %o',
+    "reports a node's self-repair that no injected disk corruption explains: %o",
     (other) => {
       expect(typesOf({ steps, repairs: [{ ...repair, ...other }] })).toEqual(['repair'])
     },
   )
 
-  it('the chaos verdict reports memory above 1 GiB, and leaks', () => {
+  it('reports a node that uses more than 1 GiB of memory, or that leaks resources', () => {
     const peakMemoryBytes = new Map([
       ['n1', 2 ** 30],
       ['n2', 2 ** 30 + 1],

@@ -40,7 +40,7 @@ async function print(program: string, env: Readonly<Record<string, string>>): Pr
   return JSON.parse(stdout)
 }
 
-describe.skipIf(hook.path === undefined)('the disk hook library', () => {
+describe.skipIf(hook.path === undefined)('the library that injects disk faults into a node', () => {
   const disk = async (name: string) => {
     const control = await DiskControl.create(join(directory, `${name}.disk`))
     return { control, env: { LD_PRELOAD: hook.path ?? '', CHAOS_DISK: control.path } }
@@ -52,12 +52,12 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
     console.log(JSON.stringify(ends))`
   const imports = "import { open, statfs, writeFile } from 'node:fs/promises'\n"
 
-  it('the disk hook passes every call through by default', async () => {
+  it('lets writes succeed while no fault is configured', async () => {
     const { env } = await disk('calm')
     expect(await print(imports + write('calm', 4096), env)).toEqual(Array(8).fill('ok'))
   })
 
-  it('the disk hook fails a write with ENOSPC when a file would grow beyond the free space', async () => {
+  it('fails a write with ENOSPC when a file would grow beyond the simulated free space', async () => {
     const { control, env } = await disk('full')
     await control.setFreeBytes(3 * 4096)
     const ends = await print(imports + write('full', 4096), env)
@@ -66,7 +66,7 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
     expect(await print(imports + write('full', 4096), env)).toEqual(Array(8).fill('ok'))
   })
 
-  it('the disk hook allows overwrites on a full disk', async () => {
+  it('allows overwriting existing bytes of a file on a simulated full disk', async () => {
     const { control, env } = await disk('over')
     await writeFile(join(directory, 'over'), Buffer.alloc(65_536, 1))
     await control.setFreeBytes(0)
@@ -78,7 +78,7 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
     expect(await print(program, env)).toEqual(['ok', 'ENOSPC'])
   })
 
-  it('the disk hook reports the simulated free space to statfs', async () => {
+  it('makes statfs report the simulated free space', async () => {
     const { control, env } = await disk('asked')
     await control.setFreeBytes(1024 * 1024)
     const program = `${imports}
@@ -87,7 +87,7 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
     expect(await print(program, env)).toBe(1024 * 1024)
   })
 
-  it('the disk hook blocks syncs of the state until they are released, and no other syncs', async () => {
+  it('can make fsync of the database hang until it is released, while fsync of the Raft log continues', async () => {
     const { control, env } = await disk('held')
     await control.hangStateSyncs(true)
     const program = `${imports}
@@ -102,7 +102,7 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
     expect(await print(program, env)).toEqual(['log', 'state'])
   })
 
-  it('the disk hook delays syncs by the configured time', async () => {
+  it('delays each fsync by the configured time', async () => {
     const { control, env } = await disk('slow')
     await control.setSyncDelay(300)
     const program = `${imports}
@@ -115,8 +115,8 @@ describe.skipIf(hook.path === undefined)('the disk hook library', () => {
   })
 })
 
-describe('the preload module of a node', () => {
-  it('the preload module begins each connection with the id of the node', async () => {
+describe('the module that a chaos run preloads into each node', () => {
+  it("sends the node's id as the first line of each outgoing TCP connection", async () => {
     const server = createServer((socket) => socket.once('data', (line) => socket.end(line))).listen(
       0,
       '127.0.0.1',
@@ -133,7 +133,7 @@ describe('the preload module of a node', () => {
     server.close()
   })
 
-  it('the preload module skews the wall clock at runtime from a file, and leaves monotonic time alone', async () => {
+  it('skews the wall clock at run time by an offset from a file, and leaves monotonic time alone', async () => {
     const file = join(directory, 'clock')
     await writeFile(file, '3600000')
     const program = `import { writeFile } from 'node:fs/promises'

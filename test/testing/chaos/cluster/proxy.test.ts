@@ -130,7 +130,7 @@ describe('the proxies between nodes', () => {
     await hears(listener(1), '1c2')
   })
 
-  it('the proxies also delay the close of a blocked connection', async () => {
+  it('the proxies hold back the close of a connection while its link is blocked, and deliver the close after healing', async () => {
     const caller = call(0, 1)
     caller.write('1')
     await hears(listener(1), '1')
@@ -157,7 +157,7 @@ describe('the proxies between nodes', () => {
     await hears(listener(1), 'cearly')
   })
 
-  it('cutting a link in the mode refused closes only the connections between its two nodes', async () => {
+  it('a partition that refuses connections closes and refuses the connections between its two nodes, and no others', async () => {
     const caller = call(0, 1)
     const back = call(1, 0)
     const other = call(2, 1)
@@ -176,7 +176,7 @@ describe('the proxies between nodes', () => {
     await hears(listener(0), 'xz')
   })
 
-  it('the proxies add latency, keep the order under jitter, and flush after healing', async () => {
+  it('the proxies add latency to a link, and keep the bytes in order despite jitter', async () => {
     mesh.setLinkQuality('a', 'b', { ...perfectLink, latencyMs: 60, jitterMs: 40 })
     const caller = call(0, 1)
     const startedAtMs = performance.now()

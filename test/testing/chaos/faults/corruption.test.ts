@@ -53,7 +53,7 @@ describe('file corruption', () => {
     expect(after.equals(before.subarray(0, after.length))).toBe(true)
   })
 
-  it('pickFile can pick every data file, but not the peer key or unused files', async () => {
+  it('pickFile chooses the file to corrupt among all Raft log or LevelDB data files, and never the peer key or an unused file', async () => {
     const hit = async (place: 'log' | 'level') => {
       const names = new Set<string>()
       for (let seed = 0; seed < 100; seed++) {

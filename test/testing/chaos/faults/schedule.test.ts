@@ -10,13 +10,13 @@ function steps(seed: number, count: number, among: readonly string[] = names): F
   return Array.from({ length: count }, () => endless.next().value)
 }
 
-describe('a schedule', () => {
-  it('the fault schedule depends only on the seed', () => {
+describe('the fault schedule of a chaos run', () => {
+  it('depends only on the seed', () => {
     expect(steps(7, 100)).toEqual(steps(7, 100))
     expect(steps(7, 100)).not.toEqual(steps(8, 100))
   })
 
-  it('the fault schedule begins by killing the leader and cutting it off', () => {
+  it('always begins with a kill of the leader, followed by a partition of the leader', () => {
     for (let seed = 0; seed < 20; seed++)
       expect(steps(seed, 3)).toMatchObject([
         { isFixedFirstStep: true, injections: [{ fault: 'kill', targetsLeader: true }] },
@@ -25,7 +25,7 @@ describe('a schedule', () => {
       ])
   })
 
-  it('the fault schedule uses every fault once before repeating any', () => {
+  it('uses every kind of fault once before repeating any', () => {
     for (const seed of [1, 2, 3]) {
       const mains = steps(seed, names.length * 2).map(({ injections }) => injections.at(-1)?.fault)
       expect(mains.slice(0, names.length).toSorted()).toEqual(names.toSorted())
@@ -33,7 +33,7 @@ describe('a schedule', () => {
     }
   })
 
-  it('the fault schedule combines faults, except for those that must run alone', () => {
+  it('injects several different faults at once, except for faults that must run alone', () => {
     const all = steps(5, 500)
     const together = all.filter(({ injections }) => injections.length > 1)
     expect(together.length).toBeGreaterThan(50)
@@ -43,7 +43,7 @@ describe('a schedule', () => {
     }
   })
 
-  it('the fault schedule uses only the requested kind of fault', () => {
+  it('uses only the requested kind of fault', () => {
     const all = steps(5, 50, ['kill'])
     expect(all.every(({ injections }) => injections.length === 1 && injections[0]?.fault === 'kill')).toBe(
       true,

@@ -75,7 +75,7 @@ describe('the report', () => {
     expect(page.match(/<script>/g)).toHaveLength(1)
   })
 
-  it("the chaos report's chart has balanced tags and no missing number", () => {
+  it("the chaos report's chart is well-formed SVG, without NaN or undefined coordinates", () => {
     const { svg } = chart(outcome(), seriesOf(outcome().events, outcome().durationMs))
     const open: string[] = []
     for (const [, slash, name, closed] of svg.matchAll(/<(\/?)([a-z]+)[^>]*?(\/?)>/g)) {
@@ -115,7 +115,7 @@ describe('the report', () => {
     expect(page).not.toContain('<h2>Violations</h2>')
   })
 
-  it('the chart counts calls by their end time, and omits the final reads', () => {
+  it("the chaos report's chart counts each client call at its end time, and omits the verification reads after the run", () => {
     const { events } = outcome()
     const { buckets } = seriesOf(events, 2000)
     expect(buckets.map(({ answered }) => answered)).toEqual([1, 1, 1, 1])
@@ -128,7 +128,7 @@ describe('the report', () => {
 })
 
 describe('the output of a command', () => {
-  it("the report shows a command's output between the faults, escaped and without colour codes", () => {
+  it("the chaos report shows the output of the user's command interleaved with the faults, HTML-escaped and without colour codes", () => {
     let now = 1000
     const log = new OutputLog(() => now)
     log.add('stdout', 'first line')
