@@ -132,8 +132,8 @@ export class Administration {
   }
 
   async mintToken(token: NewToken, { signal }: CallOptions): Promise<MintedToken> {
-    // The client generates the secret, because the server returns a secret only once. After a lost response
-    // the client can then retry the request, and still knows the secret.
+    // The client generates the secret itself, so that the call can be retried. A server sends a secret that
+    // it has generated only once, so a lost response would lose that secret.
     const secret = token.secret === undefined ? generateSecret() : checkedSecret(token.secret, 'secret')
     const ttl = token.ttl === undefined || token.ttl === 'none' ? undefined : ttlText(token.ttl)
     const request = jsonPost('/v1/tokens', { ...token, ttl, secret })
@@ -159,8 +159,8 @@ export class Administration {
       ...(overlap !== undefined && { overlap: ttlText(overlap) }),
       ...(ttl !== undefined && { ttl: ttlText(ttl) }),
     }
-    // The client does not retry a rotation that may have taken effect (`unguarded`), because only the first
-    // response contains the new secret.
+    // The client does not retry a rotation that may have taken effect (`unguarded`). Only the first response
+    // contains the new secret, so a retry could not return that secret.
     const response = await this.#send({ ...jsonPost(path, body), effect: 'unguarded', signal })
     return read(response, true, (row) => ({
       name: string(row, 'name'),
@@ -196,7 +196,8 @@ export class Administration {
     let cursor: string | undefined
     do {
       const path = `/v1/apps/${encodeURIComponent(app)}/history${queryString({ user, bot, key, cursor })}`
-      // The client retries a purge like a read, because a second purge does no harm.
+      // `effect: 'none'` lets the client always retry this request, as it does a read. That is safe, because
+      // purging a key twice does no harm.
       const purgePage = readAs(
         await this.#send({ method: 'DELETE', path, effect: 'none', signal }),
         HistoryPurged,

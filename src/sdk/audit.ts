@@ -19,7 +19,10 @@ export type AuditOptions = AuditQuery<Date | string> &
 /** `limit` is the number of tokens to list, the busiest first: 100 by default, at most 1,000. */
 export type UsageOptions = CallOptions & { readonly limit?: number | undefined }
 
-/** Formats `since` for the query. An invalid `Date` becomes a text that the node refuses. */
+/**
+ * Formats the option `since` as a query parameter. An invalid `Date` is not refused here: it becomes the text
+ * `null`, which the node refuses.
+ */
 export function sinceText(since: AuditOptions['since']): string | undefined {
   return since instanceof Date ? String(since.toJSON()) : since && withOneUnit(since)
 }

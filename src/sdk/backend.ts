@@ -24,7 +24,10 @@ import type {
 import type { UndoBackend } from './undo/types.ts'
 import type { Order } from './write-order.ts'
 
-/** `limit` is only a hint: the caller reads at most this many keys, but the backend may yield more. */
+/**
+ * The options of a listing. A backend may yield more than `limit` keys, so the caller must stop reading at
+ * the limit.
+ */
 export type ListQuery = KeysOptions & { readonly values: boolean }
 
 export type PageQuery = Omit<ListOptions, 'limit' | 'cursor'> & {
@@ -39,8 +42,9 @@ export type HistoryRequest = {
 }
 
 /**
- * Makes a watch reopen its stream. The new stream at once sends a `progress` event that covers all
- * acknowledged writes. Does nothing while the watch is still catching up.
+ * Makes a watch reopen its stream, in order to learn the current revision without waiting for the next
+ * periodic `progress` event. The new stream at once sends a `progress` event that covers all acknowledged
+ * writes. Does nothing while the watch is still catching up.
  */
 export type RefreshWatch = () => void
 
@@ -53,15 +57,15 @@ export type BackendClient = {
   /** True if the secret comes from a function or a login, so the next request may have another secret. */
   readonly hasTokenFunction: boolean
   /**
-   * Keeps the client's writes of each key in the order of their calls. A write can use another order, through
-   * `orderOption`.
+   * Keeps the client's writes of each key in the order of their calls. The internal option `orderOption`
+   * replaces this ordering for one write.
    */
   readonly order: Order
 }
 
 /**
- * Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the
- * arguments.
+ * Executes the calls of a store handle. Every call rejects with a `TrivetError` or with the signal's reason.
+ * The store handle has already validated the arguments.
  */
 export interface Backend {
   readonly client: BackendClient
@@ -87,14 +91,15 @@ export interface Backend {
     parse: (body: Fields) => Result,
   ): Promise<Result>
   /**
-   * A revision that includes every write that was acknowledged before the call. Any grant for the store is
-   * enough.
+   * Reads the cluster's current revision, which includes every write that was acknowledged before the call.
+   * The token may have any grant for the store, even one for a prefix.
    */
   revision(store: string, options: CallOptions): Promise<number>
   /** The random id that the cluster got at its bootstrap. */
   clusterId(options: CallOptions): Promise<string>
   /**
-   * The watch begins with this call, even if its first event is read later. `onBegin` runs before that event.
+   * Watches the keys of a store. The watch begins with this call, even if its first event is read later.
+   * `onBegin` is called before the first event, with a function that reopens the watch's stream.
    */
   watch(
     store: string,

@@ -38,9 +38,11 @@ export class KeyCas implements Cas {
   async current(options: CallOptions = {}): Promise<Entry | undefined> {
     checkOptions('this call', options)
     if (this.#firstRead === undefined) {
-      // The read ignores the store's `maxStale`, because a swap after a stale read would fail.
+      // The read must be linearizable, whatever the store's default `maxStale` is. A stale read could return
+      // an old revision, and the swap would then fail.
       const entry = await this.#store.getEntry(this.#key, { signal: options.signal, maxStale: 0 })
-      // Keeps the first result, because two concurrent calls of `current` must return the same entry.
+      // A concurrent call of `current` may have finished during the read. Its result is kept, because all
+      // calls must return the same entry.
       this.#firstRead ??= { entry }
     }
     return this.#firstRead.entry

@@ -1,5 +1,6 @@
-// Retries an optimistic write until it has no conflict. The conditions of the write keep it correct. This
-// file only makes sure that competing callers make progress.
+// Retries an optimistic write, such as that of `update` or `transact`, until it has no conflict. Correctness
+// comes from the conditions of the write, not from this file. This file adds backoff and queueing, so that
+// competing callers make progress.
 
 import { TrivetError } from '../protocol/errors.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
@@ -25,25 +26,26 @@ type ConflictRetry<Result> = {
   /** The `keyId` of the contended key, if it is known before the first attempt. */
   readonly key?: string
   /**
-   * Runs one attempt. `signal` aborts with the caller's signal, and at the timeout. Do not pass `signal` to
-   * the write itself, because an aborted write has an unknown outcome.
+   * Runs one attempt. `signal` aborts with the caller's signal, and at the timeout. Use `signal` for the
+   * attempt's reads but not for its write, because an aborted write has an unknown outcome.
    */
   readonly attempt: (signal: AbortSignal) => Promise<AttemptOutcome<Result>>
 }
 
 /**
- * The longest pause after a conflict, as a multiple of one attempt's duration. A pause of N attempts lets
- * about N competing clients take turns.
+ * Caps the exponential backoff after a conflict, as a multiple of the duration of one attempt. A random pause
+ * of up to N such durations leaves time for about N competing clients to make one attempt each.
  */
 const maxPauseInAttemptDurations = 32
 /**
- * The longest pause after a conflict. It is short, because a caller that pauses for long keeps losing to
- * callers that have just won.
+ * Caps the backoff after a conflict in milliseconds. The cap is low, because a caller that has just succeeded
+ * does not pause at all, and would keep winning against a caller with long pauses.
  */
 const maxPauseMs = 500
 /**
- * Callers that update the same key take turns. A caller waits at most this long for the previous caller,
- * whose callback may hang or may itself update the key.
+ * The callers of one client that update the same key run one after the other. A caller waits at most this
+ * long for the previous caller. The limit is needed because the previous caller's function may hang, or may
+ * itself update the key, which would deadlock.
  */
 const maxSlotWaitMs = 500
 /** The longest delay of `setTimeout`. A timer with a longer delay fires at once. */
@@ -100,20 +102,25 @@ function timeoutError(timeoutMs: number, conflictCount: number): TrivetError {
 }
 
 type Slot = {
-  /** Resolves when the caller may begin. Undefined if the caller need not wait. */
+  /**
+   * Resolves when the previous caller has finished or has taken too long, so that this caller may begin.
+   * Undefined if there is no previous caller.
+   */
   readonly started: Promise<void> | undefined
   readonly ended: Promise<void>
   end(): void
 }
 
 /**
- * For each client and key, the newest slot. A slot is one caller's place in the queue of callers that update
- * the key.
+ * For each client and key, the last entry in the queue of callers that update the key. A new caller waits for
+ * that entry, and then replaces it here.
  */
 const newestSlotsByClient = new WeakMap<Scope, Map<string, Slot>>()
 
 /**
- * Queues the callers of one client for a key, because only one of several simultaneous attempts can succeed.
+ * Adds a caller to its client's queue for a key. The callers run one after the other, because only one of
+ * several simultaneous updates of a key can succeed. Returns undefined in Cloudflare Workers, where callers
+ * must not wait for each other.
  */
 function takeSlot(client: Scope, key: string): Slot | undefined {
   if (hasIsolatedRequests) return undefined

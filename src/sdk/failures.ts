@@ -5,8 +5,9 @@ import type { TrivetError } from '../protocol/errors.ts'
 import { isInstance } from './runtime.ts'
 
 /**
- * Compares the name instead of the class, because an application may load both the CommonJS and the ES module
- * build, each with its own class.
+ * Whether the error is a `TrivetError`. It compares the error's name instead of using `instanceof`. An
+ * application may load both the CommonJS and the ES module build of the SDK, and each build has its own
+ * class.
  */
 export function isTrivetError(error: unknown): error is TrivetError {
   return error instanceof Error && error.name === 'TrivetError'
@@ -21,9 +22,9 @@ export function isTransient(error: unknown): boolean {
 export const nodeRevisionByError = new WeakMap<TrivetError, number>()
 
 /**
- * Matches the messages that JavaScript engines and web APIs give the `TypeError` of a bug. Any other
- * `TypeError` counts as a network failure, because `fetch` reports network failures as a `TypeError` whose
- * message differs by runtime and language.
+ * Tells a programming error from a network failure, which `fetch` both reports as a `TypeError`. The pattern
+ * matches the messages that JavaScript engines and web APIs use for programming errors. Network failures
+ * cannot be matched instead, because their messages differ by runtime and language.
  */
 const bugMessagePattern =
   /is not (a function|a constructor|an object|(async )?iterable)|^cannot (read|set|assign|convert|destructure|mix|use|add) |^can't access|is (undefined|null|locked|unusable)|^assignment to|illegal invocation|^failed to (execute|construct|parse)|invalid (header|url)/i

@@ -22,7 +22,8 @@ import type { UndoBackend } from './undo/types.ts'
 export function formatPoint(point: PointInTime | undefined, field: string): string | undefined {
   if (point === undefined || typeof point === 'string') return point
   if (typeof point === 'number') return String(point)
-  // Avoids `instanceof`, because test runners and edge runtimes have their own `Date` class.
+  // Recognizes a `Date` by its `toJSON` method. `instanceof` would not work, because test runners and edge
+  // runtimes have their own `Date` class.
   const text: unknown = point?.toJSON?.()
   if (typeof text === 'string') return text
   throw new TrivetError('invalid-request', `${field} must be a revision or a valid Date`, { field })
@@ -34,8 +35,9 @@ export function millisecondsAgoOf(point: PointInTime | undefined): number | unde
 }
 
 /**
- * Converts a duration such as `30m` to a time. Uses the cluster's time, because the history records changes
- * in that time.
+ * Converts a point that is a duration, such as `30m`, to the time that long ago. Any other point is returned
+ * unchanged. The duration counts back from the cluster's time instead of the local clock, because the history
+ * records its changes in cluster time.
  */
 export async function resolvePoint(
   clock: Pick<UndoBackend, 'timeAgo'>,
@@ -145,8 +147,8 @@ function readFlag(from: Fields, name: string): true | undefined {
 }
 
 /**
- * REST passes base64, and an embedded node passes bytes. The bytes are copied, because they are a view of a
- * larger row.
+ * Reads a value, which is base64 from REST and bytes from an embedded node. The bytes are copied, because
+ * they are a view into a larger database row.
  */
 function readValue(from: Fields, name: string): Bytes {
   const value = from[name]

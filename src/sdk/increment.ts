@@ -22,8 +22,9 @@ export async function incrementDetailed(
     const transaction = { conditions, onSuccess: [operation, headOperation], onFailure: [headOperation] }
     return readIncrement(key, await backend.transact(transaction, options))
   } catch (error) {
-    // The response to a retried transaction has the sum, but lacks the key's expiry. So the client reads the
-    // expiry again, which is safe because increments do not change it.
+    // The transaction was committed, but its first response was lost. The response to the retry has the sum,
+    // but lacks the key's expiry. So the client reads the expiry separately, which is safe because later
+    // increments do not change it.
     if (!(error instanceof ForgottenReads) || !error.transacted.succeeded) throw error
     const { entry } = await backend.run(op.get(store, key), { signal: options.signal })
     return readIncrement(key, {

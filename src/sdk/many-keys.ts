@@ -41,7 +41,8 @@ export type ManyResult = {
 }
 
 /**
- * The most bytes of values to send at a time, because each operation must end within the client's timeout.
+ * The most bytes of values that a non-atomic call sends at a time. Each operation must end within the
+ * client's timeout, so it must not wait behind too much other data.
  */
 const maxGroupBytes = 8 * 1024 * 1024
 
@@ -51,7 +52,8 @@ export async function executeMany(
   operations: readonly ManyOperation[],
   options: DeleteManyOptions & ReadOptions,
 ): Promise<ManyResult> {
-  // Reads of the past need no transaction, because the past does not change.
+  // A read with `at` needs no transaction. All its keys are read at the same past point anyway, and the past
+  // does not change.
   const execute = isAtomic(options) && options.at === undefined ? executeAtomically : executeSeparately
   return execute(backend, operations, options)
 }
@@ -85,9 +87,9 @@ function isPair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
 }
 
 /**
- * Executes each operation by itself, in groups. Operations on the same key keep their order. Rejects with the
- * first error, after all sent operations have ended. The earlier operations have then taken effect, and some
- * later operations may have too.
+ * Executes each operation as a call of its own, one group of operations after the other. Operations on the
+ * same key keep their order. Rejects with the first error, after all sent operations have ended. The
+ * operations before the failed one have then taken effect, and some later operations may have too.
  */
 async function executeSeparately(
   backend: Backend,
@@ -100,7 +102,8 @@ async function executeSeparately(
   const results: OperationResult<BareEntry>[] = []
   try {
     for (const [at, group] of groups.entries()) {
-      // Concurrent calls share requests (`batcher.ts`).
+      // Starts all operations of the group at once, so that the backend can combine them into batch requests
+      // (`batcher.ts`).
       const run = (orderedOptions: CallOptions) =>
         Promise.allSettled(group.map((operation) => backend.run(operation, orderedOptions)))
       const place = places[at]
@@ -117,8 +120,8 @@ async function executeSeparately(
 }
 
 /**
- * Reserves a place for every group in the client's order of writes at once, so that a later call cannot
- * overtake a group that is not sent yet.
+ * Reserves a place in the client's order of writes for every group, before the first group is sent. Otherwise
+ * a later call could write a key before a group that is still waiting to be sent.
  */
 function reserveOrderPlaces(
   backend: Backend,
@@ -152,8 +155,8 @@ async function executeAtomically(
 }
 
 /**
- * See `Store.deleteRange`. Options are also read from `range`, because users know that form from `revert` and
- * the listings.
+ * See `Store.deleteRange`. Options such as `dryRun` are also accepted inside `range`, because `revert` and
+ * the listings take their range and their options in one object, and users expect the same here.
  */
 export async function deleteRange(
   backend: Backend,
@@ -202,8 +205,9 @@ export function boundsOf(range: Range): KeyBounds {
 const defaultMaxRangeKeys = 100_000
 
 /**
- * Deletes a range in one request if possible, and otherwise in parts. Range deletes leave entries in the
- * audit log either way. Keys that are written meanwhile may stay.
+ * Deletes a range in one request if possible. If the range has too many keys for that, it is split into
+ * smaller ranges, each of which leaves its own entry in the audit log. Keys that are written meanwhile may
+ * stay.
  */
 export async function deleteRangeNonAtomic(
   backend: Backend,
@@ -219,8 +223,8 @@ export async function deleteRangeNonAtomic(
     if ((bounds.start !== '' || bounds.end !== '') && ['invalid-request', 'not-ready'].includes(error.code))
       return deleteKeyByKey(backend, store, { ...bounds, ...options })
     if (error.code !== 'range-too-large') throw error
-    // Each part has half as many keys as the limit allows, so that the part still fits if keys are written
-    // meanwhile.
+    // Each part gets only half as many keys as one range delete may remove. So the part stays within the
+    // limit even if other clients add keys to it meanwhile.
     keysPerPart = Math.ceil((error.limit ?? defaultMaxRangeKeys) / 2)
   }
   const partStartKeys: string[] = []
@@ -229,8 +233,9 @@ export async function deleteRangeNonAtomic(
     if (count % keysPerPart === 0) partStartKeys.push(key)
     count += 1
   }
-  // The listing found too few keys to split the range, because keys were deleted or have expired. Deletes key
-  // by key, because another range delete might be refused again.
+  // The node has refused the range as too large, but the listing has found too few keys to split it, because
+  // keys were deleted or have expired. The same range delete might be refused again without end, so the keys
+  // are deleted one by one.
   if (partStartKeys.length <= 1) return deleteKeyByKey(backend, store, { ...bounds, ...options })
   let revision = 0
   let deleted = 0

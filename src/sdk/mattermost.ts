@@ -138,7 +138,8 @@ export class AppClient {
       const decision = classifyFailure(cause, isWrite ? 'unguarded' : 'none', this.#baseUrl)
       const error = decision.type === 'done' ? cause : decision.error
       const isOutcomeUnknown = error instanceof TrivetError && error.outcome === 'unknown'
-      // A caller that has aborted gets the signal's reason, unless the write may have taken effect.
+      // After an abort the call rejects with the signal's reason. The exception is a write that may have
+      // taken effect, because its caller must get `outcome-unknown`.
       throw signal?.aborted === true && !isOutcomeUnknown ? signal.reason : error
     }
     if (reply.status === 200) return reply

@@ -166,7 +166,10 @@ export const check = {
     withHandle(store, { ...addressOf(store, key), value: copyOf(value) }),
 } as const
 
-/** For each operation or condition that was built with a store handle, that handle. */
+/**
+ * Remembers the store handle that an operation or condition was built with. A transaction uses it to refuse a
+ * handle of another cluster (`same-cluster.ts`).
+ */
 export const handleOf = new WeakMap<object, object>()
 
 function withHandle<const Built extends object>(store: StoreOrTyped, built: Built): Built {
@@ -210,8 +213,8 @@ export function incrementOperation(
 }
 
 /**
- * Adds the expiry to the operation in place, like `withConditions`. Copying the operation would double the
- * cost of a batched call.
+ * Adds the TTL, expiry time or lease from the options to the operation. It modifies the operation instead of
+ * copying it, because a copy would double the CPU cost of a batched call.
  */
 function withExpiry<O extends object>(operation: O, options: ExpiryOptions): O & Expiry {
   return hasExpiry(options) ? Object.assign(operation, expiryFieldsOf(options)) : operation
@@ -262,7 +265,10 @@ export function isWrite({ op }: Operation): boolean {
   return op !== 'get' && op !== 'head' && op !== 'exists'
 }
 
-/** Whether the operation's response always has a revision. That is true of every write except a touch. */
+/**
+ * Whether the operation's result always has a revision. That is true of every write except a touch, which
+ * does not change its key's revision.
+ */
 export function takesRevision(operation: Operation): boolean {
   return isWrite(operation) && operation.op !== 'touch'
 }
@@ -283,8 +289,9 @@ export function jsonText(key: string, value: unknown): string {
   try {
     text = JSON.stringify(value)
   } catch {
-    // Tries again with a replacer that converts each `bigint`. The replacer is slow, so the first try does
-    // without it. Any other failure is thrown again here.
+    // `JSON.stringify` throws for a `bigint`, so this tries again with a replacer that converts each `bigint`
+    // to a number. The first try has no replacer, because a replacer is slow. If the first try failed for
+    // another reason, this try throws the same error.
     text = JSON.stringify(value, (_, part: unknown) =>
       typeof part === 'bigint' ? toSafeNumber(key, part) : part,
     )
@@ -317,8 +324,9 @@ export function checkUnicode(
 }
 
 /**
- * Returns the iterable unchanged, and throws for anything else. A JavaScript caller may pass a plain object,
- * or a string, which would be read letter by letter.
+ * Returns the argument unchanged if it is an iterable object, and otherwise throws `invalid-request`. A
+ * caller without TypeScript may pass a plain object or a single string. A string is iterable too, but each of
+ * its characters would become an item.
  */
 export function requireList<T>(items: Iterable<T>, field: string): Iterable<T> {
   if (typeof items === 'object' && items !== null && Symbol.iterator in items) return items
@@ -388,7 +396,10 @@ function checkKey(key: string): string {
   return checkUnicode(key, 'key', 'invalid-key')
 }
 
-/** Copies the value, because the caller may change its buffer before the request is retried. */
+/**
+ * Converts a value to bytes that the SDK owns. A buffer is copied, because the caller may change it before
+ * the request is sent or retried.
+ */
 function copyOf(value: Value): Bytes {
   if (typeof value === 'string') return new TextEncoder().encode(value)
   if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)

@@ -20,8 +20,8 @@ const auditOptions = ['signal', 'by', 'action', 'store', 'since', 'before', 'lim
 const nodeOptions = ['signal', 'as', 'maxStale'] as const
 
 /**
- * The option names that each call accepts. `checkOptions` compiles only if a call's list matches the fields
- * of its options type.
+ * The option names that each call accepts. The compiler keeps this table complete: a use of `checkOptions`
+ * compiles only if the call's list equals the fields of its options type.
  */
 const optionsByCall = {
   'this call': signalOptions,
@@ -79,19 +79,23 @@ const optionsByCall = {
 
 type Call = keyof typeof optionsByCall
 
-/** Names that a call accepts although its type lacks them, because ignoring them changes nothing. */
+/**
+ * Additional option names that a call accepts and ignores. They are not in the call's options type, but they
+ * are harmless, so they cause neither an error nor a warning.
+ */
 const ignoredOptions: { readonly [Name in Call]?: readonly string[] } = {
   entries: ['values'],
   list: ['values'],
   watch: ['values'],
-  // These names let a caller pass entries and watch events straight to `setMany`.
+  // These are the other fields of entries and watch events. Accepting them lets a caller pass such an object
+  // straight to `setMany`.
   'an entry of setMany': ['revision', 'leased', 'type', 'id', 'time', 'by', 'last'],
   'a change of settings': ['name'],
 }
 
 /**
  * For each of Trivet's options, the names that the clients of Redis, etcd, Consul, NATS, Deno KV, Workers KV,
- * Level and Keyv use for it.
+ * Level and Keyv use for the same purpose. A call refuses such a name, and its error names Trivet's option.
  */
 const namesInOtherClients = {
   ttl: 'ex px expirationTtl expireIn expiresIn expire expiry maxAge timeToLive ttlMs ttlSeconds lifetime',
@@ -119,13 +123,17 @@ const namesInOtherClients = {
   'a JSON value': 'metadata',
 }
 
-/** Removes case, hyphens and underscores from a name, so that `dry_run` and `TTL` are refused too. */
+/**
+ * Converts an option name to lower case without hyphens and underscores. So a misspelling such as `dry_run`
+ * or `TTL` is recognized and refused, instead of being ignored as an unknown name.
+ */
 function normalizeName(name: string): string {
   return name.toLowerCase().replaceAll(/[-_]/g, '')
 }
 
 const acceptedNames = Object.fromEntries(
-  // Every call accepts `maxStale`, because the option permits a stale read but never requires one.
+  // Every call accepts `maxStale`, even if it does not use the option. Ignoring it is safe, because it only
+  // permits a stale read, and a current result is always correct too.
   Object.entries(optionsByCall).map(([call, names]) => [
     call,
     new Set<string>([...names, ...(ignoredOptions[call as Call] ?? []), 'maxStale']),
@@ -140,7 +148,10 @@ const trivetNameByForeignName = new Map(
   ),
 )
 
-/** The number of warnings is limited, because an application may keep passing objects with new names. */
+/**
+ * The most unknown option names that the process warns about. An application may keep passing objects with
+ * new field names, which would otherwise fill the log and `warnedNames`.
+ */
 const maxWarnings = 100
 const warnedNames = new Set<string>()
 
@@ -176,7 +187,8 @@ export function checkOptions<Name extends Call, Options extends object>(
 function reportUnknownOption(call: Call, name: string, value: unknown): void {
   if (value === undefined || value === null) return
   const isTrivetOption = trivetOptionNames.has(normalizeName(name))
-  // Accepts the values `false` and `linearizable`, because they ask for the call's default behaviour.
+  // An option of another call is harmless if its value is `false` or `linearizable`, because that value only
+  // asks for what this call does anyway.
   if (isTrivetOption && (value === false || value === 'linearizable')) return
   const replacement = trivetNameByForeignName.get(normalizeName(name))
   const validOptionsText = `its options are ${optionsByCall[call].join(', ')}`
@@ -190,9 +202,9 @@ function reportUnknownOption(call: Call, name: string, value: unknown): void {
 }
 
 /**
- * Handles options that are not an object. Throws if the call has a `ttl` option, because the caller probably
- * meant a TTL, as in Redis's `set(key, value, 'EX', 60)`. Otherwise only warns, because `Array.map` passes an
- * index in this position.
+ * Handles an options argument that is not an object. If the call has a `ttl` option, this throws, because the
+ * caller probably meant to set a TTL, as in Redis's `set(key, value, 'EX', 60)`. For other calls it only
+ * warns, because the argument may be the index that `Array.map` passes to its callback.
  */
 function reportNonObject(call: Call, options: unknown): void {
   const message = `The options of ${call} must be an object; they are a ${typeof options}`

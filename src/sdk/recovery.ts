@@ -29,8 +29,8 @@ export class Reporter {
     try {
       this.#onError(error)
     } catch (thrown) {
-      // The handler's error becomes an uncaught exception, as from any event handler, and the background work
-      // continues.
+      // The application's `onError` has thrown. Its error is rethrown in a microtask, where it becomes an
+      // uncaught exception, as from any event handler. Throwing it here would end the background work.
       queueMicrotask(() => {
         throw thrown
       })
@@ -50,7 +50,10 @@ export class Reporter {
   }
 }
 
-/** The error for a cluster that was lost and bootstrapped again. `owner` is a noun such as `mirror`. */
+/**
+ * The error for a cluster whose revision has gone backwards, because the cluster was lost and bootstrapped
+ * again. `owner` names the object that has noticed this, such as `mirror`.
+ */
 export function clusterBehindError(owner: string, revision: number): TrivetError {
   return new TrivetError(
     'condition-failed',
@@ -60,9 +63,9 @@ export function clusterBehindError(owner: string, revision: number): TrivetError
 }
 
 /**
- * Keeps a background writer from writing to a cluster that waits for its restore, because any key would
- * prevent that restore. The guard recognizes such a cluster by a revision below the highest revision that the
- * writer has seen.
+ * Keeps a registration or a campaign from writing to a new, empty cluster that replaces a lost one. A backup
+ * can be restored only into a cluster without keys, so one such write would prevent the restore. The guard
+ * recognizes the new cluster by its revision, which is below the highest revision that the writer has seen.
  */
 export class RevisionGuard {
   readonly #backend: Backend
@@ -90,15 +93,16 @@ export class RevisionGuard {
   }
 
   /**
-   * Whether a later attempt may succeed. An error other than a `TrivetError` comes from the application's
+   * Whether the background work should retry after this error, instead of ending. Before the work's first
+   * success, only an outage is retried. An error other than a `TrivetError` comes from the application's
    * `token` function.
    */
   mayRetry(error: unknown): boolean {
     if (isTransient(error)) return true
     if (this.#revision < 0) return false
     if (!isTrivetError(error)) return !isProgrammingError(error)
-    // Retries any refusal from a cluster with a lower revision. That cluster waits for its restore, so it
-    // does not know the token or the store yet.
+    // A refusal from a cluster with a lower revision is temporary. That cluster is new and waits for its
+    // restore, which will bring back the token and the store.
     if (error.field === 'revision' || (nodeRevisionByError.get(error) ?? this.#revision) < this.#revision)
       return true
     if (error.code === 'unauthenticated' || error.code === 'access-denied')

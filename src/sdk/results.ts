@@ -20,8 +20,8 @@ export type Transaction = {
 }
 
 /**
- * An entry without `text()` and `json()`, as backends return it. Most reads return only the value, so the
- * methods are added only to entries that a caller sees.
+ * An entry as backends return it, without the methods `text()` and `json()`. Adding the methods takes time,
+ * and most reads return only the value. So they are added only when an entry is returned to the application.
  */
 export type BareEntry = EntryHead & { readonly value: Bytes }
 
@@ -94,8 +94,8 @@ export async function undefinedIfMissing<Result>(call: Promise<Result>): Promise
 }
 
 /**
- * Returns the outcome of a transaction. Throws `ForgottenReads` if the transaction was retried, and the node
- * no longer has the values that it read.
+ * Returns the outcome of a transaction if it has the results of all its reads. Otherwise throws
+ * `ForgottenReads`.
  */
 export function requireCompleteOutcome({
   outcome,
@@ -131,8 +131,9 @@ export function readTransaction(
 }
 
 /**
- * A retried transaction was committed, but the node no longer has the values that the first attempt read.
- * `transacted` has the other results.
+ * The error for a transaction that was committed, but whose read values are lost. This happens if the first
+ * response is lost, because the node does not keep those values for the response to a retry. `transacted` has
+ * the results of the other operations.
  */
 export class ForgottenReads extends TrivetError {
   readonly transacted: TransactionOutcome
@@ -146,7 +147,10 @@ export class ForgottenReads extends TrivetError {
   }
 }
 
-/** Whether a read lacks its value. For a retry, the server remembers only the revision of each read. */
+/**
+ * Whether the result of a read says that the key exists, but lacks its value and metadata. That happens in
+ * the response to a retry, because the node remembers only the revision of each read.
+ */
 function lacksReadValue({ op }: Operation, result: Fields): boolean {
   return (op === 'get' || op === 'head') && result['found'] === true && result['contentType'] === undefined
 }
@@ -172,7 +176,8 @@ export function withValue({ value, ...metadata }: ListedEntry): Entry {
 
 function entryOf(key: string, result: Fields): BareEntry | undefined {
   if (!boolean(result, 'found')) return undefined
-  // The body of a GET is used without a copy, because it contains only the value.
+  // `body` is set if the key was read with its own GET request. That buffer contains only the value, so it
+  // needs no copy.
   const value = (result['body'] as Bytes | undefined) ?? bytes(result, 'value')
   const entry = {
     key,

@@ -12,8 +12,9 @@ export const isBrowser =
   'isSecureContext' in globalThis && 'location' in globalThis && !('Deno' in globalThis)
 
 /**
- * Caches a value until the next microtask. So calls that are made together share the value, but different
- * incoming requests of a Cloudflare Worker do not.
+ * Returns a function that calls `create` once, and reuses the value until the next microtask. SDK calls that
+ * are made in one synchronous run of code then share the value. Different incoming requests of a Cloudflare
+ * Worker get different values.
  */
 export function oncePerTick<Value>(create: () => Value): () => Value {
   let cachedValue: Value | undefined

@@ -11,8 +11,8 @@ export class Scope {
   readonly #parent: Scope | undefined
   readonly #cleanups = new Set<Cleanup>()
   /**
-   * Created on demand, because the parent's signal would keep this signal in memory, and most store handles
-   * never need it.
+   * Combines this scope's abort signal with the parent's. It is created only when it is first read, because
+   * the parent's signal keeps a reference to it, and most store handles never need it.
    */
   #signal: AbortSignal | undefined
 
@@ -36,7 +36,10 @@ export class Scope {
     return this.#parent?.root ?? this
   }
 
-  /** Runs `cleanup` at each close of this scope or its parent, until the returned function is called. */
+  /**
+   * Registers `cleanup` to run whenever this scope or its parent is closed. Returns a function that
+   * unregisters it.
+   */
   onClose(cleanup: Cleanup): () => void {
     const removeFromParent = this.#parent?.onClose(cleanup)
     this.#cleanups.add(cleanup)
@@ -46,7 +49,10 @@ export class Scope {
     }
   }
 
-  /** Closes the scope. `subject`, such as `The client`, begins the error message of later calls. */
+  /**
+   * Closes the scope, and waits for its cleanups. Later calls fail with the message "SUBJECT is closed",
+   * where `subject` is a text such as `The client`.
+   */
   async close(subject: string): Promise<void> {
     const reason = new TrivetError('invalid-store', `${subject} is closed`)
     this.#aborter.abort(reason)

@@ -27,7 +27,8 @@ export function settingsRequest(settings: StoreChanges): SettingsPatch {
     const value = settings[field]
     return value === undefined || value === null ? value : formatDuration(toMilliseconds(value, field))
   }
-  // JSON turns NaN into null, which would remove the setting.
+  // Validates a numeric setting. NaN must be refused here, because JSON turns it into null, which tells the
+  // server to remove the setting.
   const numberSetting = (field: 'historyBytes' | 'maxBytes' | 'maxKeys') => {
     const value = settings[field]
     if (Number.isSafeInteger(value ?? 1)) return value

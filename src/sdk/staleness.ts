@@ -4,7 +4,7 @@ import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ReadOptions, StalenessOptions } from './types.ts'
 
-/** The most milliseconds that a duration can express. */
+/** The longest duration that the text form of a duration can express, in milliseconds. */
 const maxDurationMs = 999_999_999_999
 
 /**
@@ -21,8 +21,8 @@ export function maxStaleOf({ maxStale }: StalenessOptions, defaultMs = 0): numbe
 }
 
 /**
- * Returns the options of a read with its effective `maxStale`. A read that has a `consistency` gets no
- * `maxStale`.
+ * Returns the options of a read, with the default `maxStale` filled in. The default does not apply to a read
+ * with the option `consistency`, because the two options exclude each other.
  */
 export function withMaxStale<Options extends ReadOptions>(options: Options, defaultMs: number): Options {
   if (options.maxStale === undefined && (defaultMs === 0 || options.consistency !== undefined)) return options

@@ -69,8 +69,9 @@ export function update(
   const contendedKeyId = keyId(getOperation)
   const fence = fenceOf(options)
   /**
-   * Sends the conditional write. After a conflict, a write with a `fence` resolves with undefined, and any
-   * other write rejects with `condition-failed`.
+   * Sets the key on the condition that it still has the revision that was read. With a `fence`, the write is
+   * a transaction, and resolves with undefined if a condition fails. Without a `fence`, the write rejects
+   * with `condition-failed`.
    */
   const write = async (set: SetOperation, revision: number | undefined): Promise<Written | undefined> => {
     const { signal } = options
@@ -97,13 +98,13 @@ export function update(
     const set = setOperation(store, key, newValue, {
       ...options,
       contentType: options.contentType ?? entry?.contentType ?? newContentType,
-      // Asks the server to keep the current expiry. The expiry that was read may be out of date, because a
-      // touch changes it without changing the revision.
+      // Asks the server to keep the key's expiry, instead of writing back the expiry that was read. A `touch`
+      // may have changed the expiry since the read, and the revision condition does not detect a `touch`.
       ...(entry !== undefined && !hasExpiry(options) && { ttl: 'keep' }),
     })
     const writeResult = await write(set, entry?.revision).catch((error: unknown) => {
-      // Only `condition-failed` proves that the write had no effect. After `outcome-unknown` a retry could
-      // count twice.
+      // The update starts again only after `condition-failed`, which proves that the write had no effect.
+      // After `outcome-unknown`, another attempt could apply the change twice.
       if (error instanceof TrivetError && error.code === 'condition-failed') return undefined
       throw set.ttl === 'keep' ? explainKeepRefusal(error) : error
     })
@@ -125,8 +126,8 @@ export function update(
 }
 
 /**
- * Explains the error of a node of 0.1.0, which rejects `ttl: 'keep'` as an invalid duration. The original
- * message would puzzle a caller that gave no `ttl`.
+ * Rewords the error from a node of version 0.1.0, which refuses `ttl: 'keep'` as an invalid duration.
+ * `update` adds that option itself, so the node's message would puzzle a caller that gave no `ttl`.
  */
 function explainKeepRefusal(error: unknown): unknown {
   if (!(error instanceof TrivetError) || error.code !== 'invalid-request' || !error.field?.endsWith('ttl'))

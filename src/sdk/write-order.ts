@@ -1,8 +1,9 @@
 // Keeps a client's writes of each key in the order of its calls (`safety.md`, rule 18).
 //
-// When a write is called, it takes a place in a queue, behind the open writes that overlap its keys. The
-// write may be sent when those writes have ended. It may also be sent in one request with the write directly
-// ahead of it, because a node keeps the order within a batch. No timeout ever lets a write overtake.
+// When a write is called, it takes a place in a queue, behind the unfinished writes that overlap its keys.
+// The write may be sent when those writes have ended. It may also be sent in one batch request with the write
+// directly ahead of it, because a node keeps the order within a batch. A write that has waited too long
+// fails. It is never sent ahead of an earlier write.
 
 import { TrivetError } from '../protocol/errors.ts'
 import { keyId } from './conflicts.ts'
@@ -12,19 +13,19 @@ import type { TimeoutHandler, Timeouts } from './transport/timeouts.ts'
 import type { CallOptions } from './types.ts'
 
 /**
- * The types of writes that do not wait for other writes of the same type. Each of them needs its own request,
- * so on a busy key each would otherwise wait a round trip.
+ * The types of writes that do not wait for other writes of the same type. Such writes cannot share a batch
+ * request, so if they waited for each other, a busy key would take only one of them per round trip.
  * - `lone-increment`: an increment without conditions that cannot be batched. Every order gives the same sum.
- * - `contender`: the commit of a read-modify-write. Its conditions decide between it and other such commits.
- * - `creator`: sets a key if the key is absent. It keeps its order with contenders, because their deletes
- *   decide whether it succeeds.
+ * - `contender`: the commit of a read-modify-write. If two such commits conflict, the conditions of one fail.
+ * - `creator`: sets a key if the key is absent. It still waits for an earlier contender, because that write
+ *   may delete the key, which decides whether this write succeeds.
  */
 type ParallelType = 'lone-increment' | 'contender' | 'creator'
 
 /**
- * A key that a write may change, with the kind of write. `increment` is an unconditional increment that can
- * be batched. It does not wait for unconditional increments that are sent alone, because their order does not
- * matter.
+ * A key that a write may change. `type` says which earlier writes of the key the write must wait for. A
+ * `write` waits for all of them. An `increment` has no conditions and can be batched. It does not wait for a
+ * `lone-increment`, because increments give the same sum in any order.
  */
 type KeyLockScope = {
   readonly type: 'write' | 'increment' | ParallelType
@@ -41,13 +42,14 @@ type RangeClaim = { readonly type: 'range'; readonly store: string; readonly bou
 export type Claim = KeyLockScope | RangeClaim
 
 /**
- * Gives a write its place in the order of writes. The caller must leave the place when the write has ended.
+ * Decides which earlier writes a new write must wait for. `enter` gives the write its place in the queue. The
+ * caller must call `leave` on that place when the write has ended.
  */
 export type Order = { enter(claims: readonly Claim[]): Place }
 
 /**
- * The key of an internal option. With it, a write is ordered by the given `Order` instead of its client's
- * order.
+ * The name of an internal option of writes. The option's value is a `WriteOrdering`, which orders this write
+ * instead of the client's own ordering.
  */
 export const orderOption = Symbol('order')
 
@@ -60,11 +62,13 @@ export type OrderOptions = CallOptions & { readonly [orderOption]?: Order }
 type KeyWrites = {
   readonly store: StoreWrites
   readonly key: string
-  /** The latest write of the key that all later writes must wait for. */
+  /**
+   * The latest write of the key that does not run in parallel with others. Every later write waits for it.
+   */
   last: Place | undefined
   /**
-   * The writes of the key that may run in parallel with each other, and that `last` does not wait for.
-   * Undefined if there are none.
+   * The unfinished writes of the key that may run in parallel with each other. They all have the same `type`,
+   * and `last` does not wait for them. Undefined if there are none.
    */
   parallel: { readonly type: ParallelType; readonly places: Set<Place> } | undefined
 }
@@ -149,8 +153,9 @@ function claimKey(
 }
 
 /**
- * Makes a write of a key wait for the unfinished range deletes that cover the key. Skips the deletes with
- * numbers up to `after`, because the previous write of the key already waits for those.
+ * Makes a write of a key wait for the unfinished range deletes that cover the key. `after` is the place
+ * number of the key's previous write. Range deletes before that place are skipped, because the previous write
+ * already waits for them.
  */
 function waitForRanges(
   store: StoreWrites,
@@ -177,8 +182,8 @@ function contains({ prefix, start, end }: KeyBounds, key: string): boolean {
 }
 
 /**
- * Compares by code points, which have the order of UTF-8. The operator `<` compares UTF-16 units, which
- * differ above U+FFFF.
+ * Whether one key sorts before another in the cluster's order, which is that of UTF-8 bytes. Code points have
+ * the same order. The operator `<` would be wrong above U+FFFF, because it compares UTF-16 units.
  */
 function isBefore(one: string, other: string): boolean {
   let at = 0
@@ -187,15 +192,16 @@ function isBefore(one: string, other: string): boolean {
 }
 
 /**
- * One write's place in the queue of writes of its keys. A write that is aborted while it waits keeps its
- * place until the writes ahead of it have ended. Otherwise the writes behind it could overtake those.
+ * One write's place in the queue of writes of its keys. If a write is aborted while it waits, its place stays
+ * in the queue until the earlier writes have ended. A later write may wait only for this place, and must not
+ * be sent before those earlier writes.
  */
 export class Place {
-  /** Later places have higher numbers. */
+  /** The position of this write among all writes of the client. Later writes have higher numbers. */
   readonly number: number
   /**
-   * The backend's own object for this write, such as its `Call`. The backend uses it to batch consecutive
-   * writes of a key.
+   * The backend's object for this write, such as its `Call`. The backend looks up that object for a
+   * neighbouring write of the key, in order to send both writes in one batch.
    */
   carrier: unknown
   /** Called once, in a microtask, when all writes that this write waits for have ended. */
@@ -219,14 +225,17 @@ export class Place {
   }
 
   /**
-   * The previous write of the key, if this write has one key and waits for no other write. The two writes may
-   * share a request.
+   * The previous write of the key, if this write may be sent in the same batch. That requires that this write
+   * has only one key, and waits for no other write.
    */
   get ahead(): Place | undefined {
     return this.#awaitedWriteCount === 1 ? this.#previousPlace : undefined
   }
 
-  /** The next write of the key, if it waits only for this write. The two writes may share a request. */
+  /**
+   * The next write of the key, if it may be sent in the same batch as this write. That requires that it waits
+   * for no other write.
+   */
   get follower(): Place | undefined {
     return this.#nextPlace?.ahead === this ? this.#nextPlace : undefined
   }
@@ -248,8 +257,8 @@ export class Place {
     this.carrier = undefined
     this.onFirst = undefined
     if (!this.isFirst) return
-    // Uses a loop instead of recursion, because thousands of aborted writes in a row would overflow the
-    // stack.
+    // Releasing this place also releases the aborted writes that wait behind it, and so on. That is done in a
+    // loop, because a recursion over thousands of aborted writes would overflow the stack.
     const placesToRelease: Place[] = [this]
     for (const place of placesToRelease) place.#release(placesToRelease)
   }
@@ -262,7 +271,8 @@ export class Place {
       if (laterPlace.#previousPlace === this) laterPlace.#previousPlace = undefined
       if (!laterPlace.isFirst) continue
       if (laterPlace.#hasEnded) placesToRelease.push(laterPlace)
-      // The callback runs in a microtask, so that the rest of a batch's response is read first.
+      // The next write is notified in a microtask. This write may have been part of a batch, and the other
+      // writes of that batch should get their responses first.
       else if (laterPlace.onFirst !== undefined) queueMicrotask(() => laterPlace.onFirst?.())
     }
     this.#laterPlaces = undefined
@@ -271,7 +281,10 @@ export class Place {
 }
 
 type WaitOptions = {
-  /** `at` is a value of `performance.now()`. Without a deadline, only the signal ends the wait. */
+  /**
+   * When the wait fails, as a value of `performance.now()`, and the timer to use for that. Without a
+   * deadline, the wait has no time limit.
+   */
   readonly deadline?: { readonly at: number; readonly timeouts: Timeouts }
   readonly signal: AbortSignal | undefined
   readonly onFirst: () => void
@@ -280,8 +293,8 @@ type WaitOptions = {
 }
 
 /**
- * Waits until all earlier writes of a write's keys have ended. Calls `onFirst` or `onFailure` once, unless
- * the wait is cancelled.
+ * Waits until a write may be sent, which is when all earlier writes of its keys have ended. Calls either
+ * `onFirst` or `onFailure`, once. After `cancel`, it calls neither.
  */
 export class OrderWait implements TimeoutHandler {
   timerIndex = -1
@@ -330,9 +343,10 @@ export function orderTimeoutError(): TrivetError {
 }
 
 /**
- * Runs a call of several requests once all earlier writes of its keys have ended, and then frees its place in
- * the order. `write` must pass on the options that it gets. Otherwise its requests would wait for the call
- * itself.
+ * Runs a write that consists of several requests, as one unit in the client's order of writes. Waits until
+ * all earlier writes of its keys have ended, calls `write`, and then leaves the place. `write` must use the
+ * options that it is given for its requests. With other options the requests would queue behind this place,
+ * and deadlock.
  */
 export async function inOrder<Options extends OrderOptions, Result>(
   place: Place,
@@ -351,8 +365,9 @@ export async function inOrder<Options extends OrderOptions, Result>(
 }
 
 /**
- * Returns options for writes that neither wait for other calls of their client nor delay them. Writes with
- * the same options still keep their order.
+ * Returns options that exempt a write from the client's order of writes. The write neither waits for the
+ * client's other writes nor delays them. Several writes that share the returned options are still ordered
+ * among themselves.
  */
 export function unordered<Options extends CallOptions>(options: Options): Options {
   return { ...options, [orderOption]: new WriteOrder() }
@@ -364,8 +379,9 @@ export function atPlace<Options extends CallOptions>(place: Place, options: Opti
 }
 
 /**
- * Returns options for the commit of `transact`. The commit waits for earlier writes of its keys, but not for
- * other commits of `transact`.
+ * Returns the options for the commit of `transact`. With them the commit waits for earlier plain writes of
+ * its keys, but not for other commits of `transact`. Those commits need no order, because their conditions
+ * detect a conflict.
  */
 export function asContender<Options extends CallOptions>(order: Order, options: Options): Options {
   const asContenderClaim = (claim: Claim): Claim =>
@@ -377,8 +393,8 @@ export function asContender<Options extends CallOptions>(order: Order, options: 
 }
 
 /**
- * Describes which key an operation writes, and how, for the order of writes. `isAlone` is true if the write
- * cannot share a request.
+ * Returns the key that an operation writes, and the type of the write, which decides what it must wait for.
+ * `isAlone` is true if the write cannot be sent in a batch.
  */
 export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAlone: boolean }): Claim {
   const { op, store, key, ifRevision, ifAbsent } = operation
@@ -404,9 +420,9 @@ export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Cla
       return { type: 'range', store, bounds: { prefix: operation.prefix, start: '', end: '' } }
     const { op, key } = operation
     if (op === 'increment' && !keysWithConditions.has(key)) return { type: 'lone-increment', store, key }
-    // A write that requires the key's revision may run in parallel with similar writes, because only one of
-    // them can succeed. A touch is excluded, because it keeps the revision, so the other writes would succeed
-    // too.
+    // A write that is conditional on its key's revision is a `contender`: it need not wait for other
+    // contenders. The first one to succeed changes the revision, so the others fail. A touch is no contender,
+    // because it keeps the revision, so the others could succeed too.
     const replacesCheckedKey =
       op !== 'touch' && keysWithRequiredRevision.size > 0 && keysWithRequiredRevision.has(keyId(operation))
     if (isSuccess && replacesCheckedKey) return { type: 'contender', store, key }

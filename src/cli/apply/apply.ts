@@ -62,8 +62,9 @@ async function planAndApply(client: RemoteClient, source: Source, flags: ApplyFl
   if (!flags.yes) {
     if (flags.json) warn(lines.join('\n'))
     await confirm(`Change ${keysText(changeCount)} in ${store.name}?`)
-    // Compare the keys again before the commit, because the user may take minutes to confirm. The transaction
-    // itself would not notice a key that was created in that time.
+    // The user may take minutes to confirm, so the keys are compared with the plan again before the commit.
+    // The transaction's conditions cover only the keys that the plan knows, and would miss a key that was
+    // created in that time.
     const changedKeys = await keysChangedSincePlan(plan)
     if (changedKeys.length > 0) throw conflictError(changedKeys)
   }
@@ -119,7 +120,8 @@ function summaryOfPlan({ changes, unchanged, others }: Plan, options: { readonly
 
 /**
  * Builds the `trivet revert` command that undoes this apply. The command covers only the revision of this
- * apply, so it undoes nothing else. The flag `--by` limits the revert's report to this token's changes.
+ * apply, so it undoes nothing else. It has `--by` with the current token, so that its report leaves out keys
+ * that only other tokens have changed.
  */
 function revertCommandOf(flags: ApplyFlags, revision: number, token: string): string {
   const { store, prefix, endpoint = [], tokenFile, ca } = flags
@@ -146,8 +148,9 @@ function conflictError(keys: readonly string[]): TrivetError {
 }
 
 /**
- * Checks after the commit for concurrent changes that the transaction's conditions could not detect, such as
- * a new key.
+ * Checks after the commit whether another client has written under the prefix between the plan and the
+ * commit. The transaction's conditions cannot detect every such write, for example one that creates a new
+ * key.
  */
 async function checkNoConcurrentChange(plan: Plan, revision: number): Promise<void> {
   const changedKeys = await keysChangedSincePlan(plan, revision).catch((error: unknown) => {

@@ -1,5 +1,6 @@
-// Reads the files of a source directory for `trivet apply`. Symbolic links must stay inside the directory, so
-// that a commit to it cannot make a CI job publish other files.
+// Reads the files of a source directory for `trivet apply`. Symbolic links must stay inside the directory.
+// Otherwise anyone who can commit a link to the repository could make a CI job publish any file of its
+// machine.
 
 import { isUtf8 } from 'node:buffer'
 import { readdir, readFile, realpath, stat } from 'node:fs/promises'
@@ -8,9 +9,9 @@ import { hasCode } from '../../store/disk/disk.ts'
 import { bytesText } from '../progress-bar.ts'
 
 /**
- * The most file names and bytes that a source directory may have. The limits are far above the size of one
- * transaction. They stop the walk if the user has named a wrong directory, or if symbolic links multiply its
- * files.
+ * The most files and directories, and the most bytes, that a source may have. The limits are far above the
+ * size of one transaction. They only stop the walk if the user has named a wrong directory, or if symbolic
+ * links repeat the same files many times.
  */
 export const sourceLimits = { names: 100_000, bytes: 128 * 1024 * 1024 } as const
 
@@ -37,8 +38,9 @@ export async function readDirectory(path: string): Promise<Directory> {
 }
 
 /**
- * Returns the directory to read. In a mounted ConfigMap or Secret, that is the target of `..data`, which has
- * all files of one version.
+ * Returns the real path of the directory to read. Kubernetes mounts a ConfigMap or Secret with a link
+ * `..data`, which points to a directory with all files of one version. If that link exists, its target is
+ * returned.
  */
 async function rootOf(path: string): Promise<string> {
   const root = await realpath(path)
@@ -67,7 +69,8 @@ async function filesIn(root: string, shownRoot: string): Promise<Directory> {
       const pathSegments = relative(root, target).split(sep)
       if (pathSegments[0] === '..' || isAbsolute(pathSegments.join(sep)))
         throw refusalError('is a link that leaves the directory: replace it with a copy')
-      // Refuse links to hidden files, because a file such as .git/config has the credentials of a CI job.
+      // Refuse links to hidden files, because such a file may be secret. For example, .git/config has the
+      // credentials of a CI job.
       if (pathSegments.some((step) => step.startsWith('.')))
         throw refusalError('is a link to a name that begins with a dot: replace it with a copy')
       if (ancestors.includes(target))

@@ -37,9 +37,9 @@ export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<
 }
 
 /**
- * Detects a base64 value that was wrapped over two lines. `openssl` and `base64` wrap their output after 60
- * to 76 characters. The padding makes the last line look like an assignment, so the secret would be stored
- * truncated, and its end would become the name of a key.
+ * Refuses a base64 value that was wrapped over two lines, as `openssl` and `base64` do after 60 to 76
+ * characters. The second line ends with the padding `=`, so it looks like the assignment of an empty
+ * variable. The secret would be stored truncated, and its end would become the name of a key.
  */
 function checkForWrappedBase64(
   { previousBare, statement }: { readonly previousBare: string; readonly statement: string },
@@ -50,8 +50,8 @@ function checkForWrappedBase64(
   if (name === undefined || !/^[\w+/-]{60}$/.test(previousBare.slice(-60))) return
   const advice = 'the base64 of the line before: join the lines, or write NAME="" for an empty variable'
   if (padding === '=') {
-    // With a single `=` of padding, the last base64 group has three characters, and the third ends in two
-    // zero bits.
+    // `NAME=` is also a normal empty variable, so check whether the name could really be the end of base64.
+    // With one `=` of padding, the last group has three characters, and the third ends in two zero bits.
     const couldEndBase64 = name.length % 4 === 3 && /[AEIMQUYcgkosw048]$/.test(name)
     if (!couldEndBase64 || /^[\da-f]+$/i.test(previousBare)) return
     const looksLikeVariableName = /^([A-Z_][A-Z\d_]*|[a-z_][a-z\d_]*|[A-Za-z][a-z]+([A-Z][a-z]{2,})*)$/.test(

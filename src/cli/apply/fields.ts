@@ -5,8 +5,8 @@
 export type Fields = ReadonlyMap<string, unknown>
 
 /**
- * A mistake at one line of a source file. The message is a clause that never quotes the value, because values
- * may be secrets and errors end up in CI logs.
+ * A mistake at one line of a source file. The caller puts the file and the line number before the message.
+ * The message never quotes the value, because values may be secrets, and errors end up in CI logs.
  */
 export class LineError extends Error {
   readonly line: number
@@ -44,7 +44,10 @@ export function exactNumber(text: string, line: number): unknown {
   return rawJSON(`${sign ?? ''}${whole || '0'}${fraction ? `.${fraction}` : ''}${exponent}`)
 }
 
-/** The number of digits of a 64-bit number in each base. The key is the letter in `0x`, `0o` or `0b`. */
+/**
+ * The most digits that a 64-bit number has in hexadecimal, octal and binary. The keys are the letters of the
+ * prefixes `0x`, `0o` and `0b`.
+ */
 const maxDigitsByBase: Readonly<Record<string, number>> = { x: 16, o: 22, b: 64 }
 
 /**

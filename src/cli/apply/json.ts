@@ -1,12 +1,13 @@
-// Reads JSON through a syntax tree, because `JSON.parse` drops repeated names, rounds numbers, and quotes the
-// text in its errors.
+// Reads a JSON source through a syntax tree instead of with `JSON.parse`. `JSON.parse` would silently drop
+// repeated names and round numbers, and its errors would quote the text, which may be secret.
 
 import { type ObjectNode, parse, type ValueNode } from '@humanwhocodes/momoa'
 import { duplicateNameChecker, exactNumber, type Fields, LineError } from './fields.ts'
 import { requireMemory } from './memory.ts'
 
 /**
- * For each punctuation character outside a string, the heap bytes that it adds to the parsed JSON (measured).
+ * Measured costs for estimating the memory of a JSON syntax tree: the heap bytes that each of these
+ * characters adds when it is outside a string.
  */
 const heapBytesByPunctuation: Readonly<Record<string, number>> = { ',': 330, ':': 430, '[': 400, '{': 450 }
 const heapBytesPerEscape = 100

@@ -9,8 +9,9 @@ import { bytesText } from '../progress-bar.ts'
 const mebibyte = 1024 * 1024
 
 /**
- * The memory that `trivet apply` needs before it reads a source: its heap bytes, its resident bytes in a
- * container, and the maximum size of V8's young generation.
+ * The memory that `trivet apply` needs before it reads a source. `heapBytes` counts against the heap limit,
+ * and `residentBytes` against a container's limit. `youngBytes`, the largest size of V8's young generation,
+ * counts against `ulimit -d`.
  */
 const baselineMemory = {
   heapBytes: 32 * mebibyte,
@@ -23,8 +24,9 @@ const availableBytes = Math.max(
   8 * mebibyte,
   Math.min(
     oldSpaceLimitBytes() - baselineMemory.heapBytes,
-    // The source may use only two thirds of the container's memory limit and of `ulimit -d`. The rest is for
-    // uncollected garbage, because V8 does not know these limits and does not collect earlier to meet them.
+    // The source may use only two thirds of what a container's memory limit or `ulimit -d` leaves. The last
+    // third is for garbage that is not collected yet. V8 does not know these limits, so it does not collect
+    // earlier to stay within them.
     (Math.min(containerLimitBytes() - baselineMemory.residentBytes, freeDataSegmentBytes()) * 2) / 3,
   ),
 )
@@ -44,8 +46,8 @@ export function requireMemory(bytes: number): void {
 }
 
 /**
- * Returns the size limit of V8's old generation. The young generation does not count, because long-lived
- * objects do not stay there.
+ * Returns the size limit of V8's old generation, which is the part of the heap where a parsed source ends up.
+ * The limit of the whole heap is too high, because it includes the young generation.
  */
 function oldSpaceLimitBytes(): number {
   const limitBytes = getHeapStatistics().heap_size_limit
@@ -61,8 +63,8 @@ function containerLimitBytes(): number {
 }
 
 /**
- * Returns the bytes that remain under `ulimit -d`. Node ignores that limit, so its young generation grows as
- * if it had the whole machine.
+ * Returns how many more bytes the process may allocate under `ulimit -d`. Node ignores that limit when it
+ * sizes V8's young generation, so the largest size of that generation is subtracted.
  */
 function freeDataSegmentBytes(): number {
   const limitBytes = readNumberFrom('/proc/self/limits', /^Max data size +(\d+)/m)

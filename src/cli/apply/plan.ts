@@ -1,8 +1,8 @@
 // Compares a source with the keys under a prefix, and writes the difference in one transaction.
 //
-// Each condition of a transaction names one key, so the transaction cannot notice a key that another client
-// creates after the comparison. The transaction never touches such a key, and `keysChangedSincePlan` finds
-// it.
+// Each condition of a transaction names one key. So the transaction cannot notice that another client has
+// created a further key under the prefix since the comparison. The transaction leaves such a key unchanged,
+// and `keysChangedSincePlan` finds it afterwards.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
@@ -22,8 +22,8 @@ type Change = {
   /** The new value. Undefined for a delete. */
   readonly content: Content | undefined
   /**
-   * The difference as human-readable lines. The old value is not kept, because a thousand old values could
-   * fill the memory.
+   * The difference between the old and the new value, as lines to print. The plan keeps these lines instead
+   * of the old value, because a thousand old values could fill the memory.
    */
   readonly lines: readonly string[]
 }
@@ -113,8 +113,8 @@ function isLeasedOrLock({ key, leased }: { readonly key: string; readonly leased
 }
 
 /**
- * Whether an entry matches the source. A key with a TTL never matches, because it would expire while the
- * source still has it.
+ * Whether a stored key already equals the source, and so needs no write. A key with a TTL always needs a
+ * write that removes the TTL, because the keys of a source must not expire.
  */
 function matchesSource(entry: Entry, { value, contentType }: Content): boolean {
   return entry.expires === undefined && entry.contentType === contentType && value.equals(entry.value)
@@ -146,8 +146,8 @@ export async function commit(client: Client, plan: Plan): Promise<number | undef
 }
 
 /**
- * Rewords a transaction's error for `trivet apply`. `keys` is in the order of the transaction's conditions
- * and writes.
+ * Rewords the error of the transaction for `trivet apply`, and adds the key that caused it. The error names
+ * only the index of a condition or write, so `keys` must be in their order.
  */
 function explainCommitError(error: TrivetError, keys: readonly string[]): TrivetError {
   const { code, detail, field = '', limit = operationLimits.bodyBytes } = error
@@ -166,8 +166,8 @@ function explainCommitError(error: TrivetError, keys: readonly string[]): Trivet
 
 /**
  * Returns the plan's keys that another client has changed since the plan was made. With `prune`, new keys
- * under the prefix count too. After the commit, pass its revision as `committed`: writes after that revision
- * are ordinary edits, and are ignored.
+ * under the prefix count too. After the commit, pass its revision as `commitRevision`. Writes from that
+ * revision on are then ignored, because they did not race with the commit.
  */
 export async function keysChangedSincePlan(plan: Plan, committed?: number): Promise<readonly string[]> {
   const { prefix, prune } = plan.options

@@ -64,9 +64,9 @@ function unrelatedKeysWarning(names: readonly string[], prefix: string, source: 
       ? `--prune would delete ${formatKeyList(namesWithoutSeparator)}, which may belong to a neighbour of ${printable(prefix)}: end the prefix with a separator.`
       : `--prune would delete ${formatKeyList(names)}: end the prefix with their separator.`
   }
-  // Nested keys (with a `/` after the prefix) are suspicious only if the source is a file without any nested
-  // name, because that file probably never wrote them. For a directory source, a commit may simply have
-  // removed a subdirectory.
+  // Keys with a further `/` after the prefix may belong to another application, if the prefix is too short.
+  // That is likely only if the source is a file that has no such names itself. If the source is a directory,
+  // the user may simply have removed a subdirectory.
   if (source.type === 'directory' || Array.from(source.values.keys()).some((name) => name.includes('/')))
     return undefined
   const nestedNames = names.filter((name) => name.includes('/'))

@@ -76,8 +76,8 @@ function requireMemoryForValues({ values }: Source): void {
 }
 
 function compileSchema(schema: unknown, path: string): ValidateFunction {
-  // `$async` is a keyword of Ajv itself. With it, the validator would return a promise, which is always
-  // truthy.
+  // Refuse Ajv's own keyword `$async`. With it, the validator would return a promise instead of a boolean,
+  // and every source would seem valid.
   const { $schema = '', $async } = Object(schema) as { $schema?: unknown; $async?: unknown }
   if ($async) throw new Error(`The schema ${path} must not have $async.`)
   const draftPath = /^https?:\/\/json-schema\.org\/(.*)schema#?$/.exec(String($schema))?.[1]
@@ -86,8 +86,8 @@ function compileSchema(schema: unknown, path: string): ValidateFunction {
       ? validatorsByDraft[draftPath]
       : undefined
   const Validator = draftValidator ?? Ajv2020
-  // Remove `$schema`, because Ajv knows only one spelling of each URL. Without it, Ajv uses the draft of the
-  // validator class.
+  // Remove `$schema` once it has selected the validator, because Ajv accepts only one spelling of each
+  // draft's URL. Without `$schema`, Ajv uses the draft of the validator class.
   const schemaWithoutDraft = draftValidator === undefined ? schema : { ...Object(schema), $schema: undefined }
   // Warn about an unknown keyword, because a misspelled keyword checks nothing. It is not an error, because
   // editors add their own keywords.

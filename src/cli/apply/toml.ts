@@ -13,8 +13,9 @@ import {
 import { requireMemory } from './memory.ts'
 
 /**
- * Matches the tokens of valid TOML, except whitespace and commas. An unterminated string matches too, because
- * otherwise each of its quotes would start a new search.
+ * Matches the tokens of valid TOML, except whitespace and commas. A string without its closing quote matches
+ * too. Otherwise the search would start again at each escaped quote in that string, which would take
+ * quadratic time.
  */
 const tokenPattern = new RegExp(
   [
@@ -69,8 +70,8 @@ function requireMemoryForTables(text: string): void {
 }
 
 /**
- * Replaces each number, date and time with its index in `values`. It tracks where a value may appear, because
- * a name can look like a number.
+ * Replaces each number, date and time in TOML text with an index into a list of their exact values. A field's
+ * name can look like a number too, so the function tracks whether a token is in the position of a value.
  */
 function replaceLiteralsWithIndexes(
   text: string,

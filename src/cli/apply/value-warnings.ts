@@ -10,7 +10,10 @@ import { lfsPointerHeader, type Source } from './source.ts'
 
 type FileCheck = { readonly isViolatedBy: (name: string, value: Buffer) => boolean; readonly message: string }
 
-/** A file gets the warning of the first check that it fails. */
+/**
+ * The checks for common mistakes in the files of a source directory. A file gets a warning only for the first
+ * check that it fails.
+ */
 const fileChecks: readonly FileCheck[] = [
   {
     isViolatedBy: (_, value) => value.toString('latin1', 0, lfsPointerHeader.length) === lfsPointerHeader,

@@ -1,9 +1,10 @@
 // Reads YAML by the rules of version 1.2, regardless of the version that the file declares, so that `NO`,
 // `on` and `12:30` stay strings.
 //
-// The `yaml` library only builds the syntax tree. This module builds the values, because the library's limit
-// on aliases does not measure their size, and its search for an anchor takes quadratic time. An alias shares
-// the value of its anchor, so nothing is expanded before the size is known.
+// The `yaml` library only builds the syntax tree, and this module builds the values from it. The library's
+// own conversion limits the number of aliases but not the size of their values, and its search for an anchor
+// takes quadratic time. Here an alias shares the value of its anchor, so nothing is expanded before the total
+// size is known.
 
 import {
   type Alias,
@@ -90,7 +91,10 @@ type Member =
   | { readonly type: 'merge'; readonly members: readonly Member[] }
 
 type ReadContext = {
-  /** The value of each anchor. It is `open` while the anchor's own value is being read. */
+  /**
+   * The value of each YAML anchor, by its name. It is `open` while that value is still being read, which
+   * reveals an alias inside its own anchor.
+   */
   readonly anchors: Map<string, { value: Value | 'open' }>
   readonly lineOf: (node: ParsedNode) => number
   readonly warnAtLine: WarnAtLine
@@ -104,7 +108,8 @@ export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
   const { contents, errors, warnings } = documentOf(text, lineCounter)
   const problem = errors[0] ?? warnings[0]
   if (problem !== undefined) {
-    // Cut the message at the colon, because the parser quotes the file after it.
+    // Keep only the part of the parser's message before the colon. The rest quotes the file, which may
+    // contain secrets.
     const [message = ''] = problem.message.split(': ')
     throw new LineError(lineAt(problem.pos[0]), messagesByErrorCode[problem.code] ?? messageAsClause(message))
   }
@@ -113,8 +118,8 @@ export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
     throw new LineError(lineAt(contents.range[0]), 'the top level must have lines such as "name: value"')
   const lineOf = (node: ParsedNode): number => lineAt(node.range[0])
   const { members = [], bytes } = toValue(contents, { anchors: new Map(), lineOf, warnAtLine })
-  // The JSON text of a value may take two bytes per character, and is copied once before it is converted to
-  // bytes.
+  // Serializing the values needs up to four times their size. A JSON string may take two bytes per character,
+  // and is copied once before it is converted to bytes.
   requireMemory(4 * bytes)
   for (const { key, value } of contents.items)
     if (value === null || (isScalar(value) && value.value === null && value.source === ''))
@@ -146,8 +151,8 @@ function documentOf(text: string, lineCounter: LineCounter): Document.Parsed {
 }
 
 /**
- * Throws a `SizeError` at the first token that would not fit into memory. The lexer retains nothing, so it
- * can measure a file of any size.
+ * Estimates the memory of the syntax tree token by token, and throws a `SizeError` as soon as the tree would
+ * not fit. The lexer keeps no tokens in memory, so this check works for a file of any size.
  */
 function requireMemoryForTree(text: string): void {
   let bytes = 2 * text.length
@@ -209,7 +214,8 @@ function mappingOf(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], contex
     const name = String(key.json ?? '')
     const isPlain = isScalar(pair.key) && pair.key.type === 'PLAIN'
     checkName(name, line)
-    // A no-break space looks like indentation, but is part of the name.
+    // Refuse a name that begins or ends with whitespace. That is usually a no-break space, which looks like
+    // indentation, but which YAML reads as part of the name.
     if (isPlain && name !== name.trim())
       throw new LineError(line, 'a name must not begin or end with a blank')
     const value = toValue(pair.value, context)
@@ -218,7 +224,8 @@ function mappingOf(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], contex
     else if (value.members !== undefined) members.push({ type: 'merge', members: value.members })
     else throw new LineError(line, 'the value of << must be a mapping, or a list of mappings')
   }
-  // A mapping with a YAML merge (`<<`) is built only when it is serialized, because merging copies fields.
+  // A YAML merge (`<<`) copies fields, which could fill the memory before the source's size is checked. So a
+  // mapping with a merge is built only when it is serialized.
   const hasMerge = members.some(({ type }) => type === 'merge')
   return { json: hasMerge ? { toJSON: () => objectOf(members) } : objectOf(members), bytes, members }
 }

@@ -80,7 +80,7 @@ export function bodyOf(text: string, endpoint: string): Body {
     const parsed: unknown = JSON.parse(text)
     if (typeof parsed === 'object' && parsed !== null) return { ...parsed }
   } catch {
-    // A body that is not JSON cannot come from a Trivet node, which the error below reports.
+    // The error below also covers a body that is not JSON.
   }
   throw new TrivetError('internal', `${endpoint} sent a response that is not from Trivet`)
 }
@@ -98,9 +98,9 @@ export type StreamedRequest = {
 export type StreamedResponse = { readonly response: Response; readonly endpoint: string }
 
 /**
- * Sends a streamed request, and resolves as soon as an endpoint has begun a 2xx response. That must happen
- * within the connection's timeout, but the streams themselves have no time limit. Rejects with the same
- * errors as the SDK's methods.
+ * Sends a streamed request, and resolves as soon as an endpoint has begun a 2xx response. After a refusal it
+ * tries the next endpoint, until the connection's timeout has passed. That timeout does not interrupt a
+ * request in flight or its streams. Rejects with the same errors as the SDK's methods.
  */
 export async function openStream(
   connection: ClusterAccess,
@@ -141,7 +141,8 @@ async function tryEndpoint(
         Authorization: `Bearer ${secret}`,
         [fieldNames.timeout]: timeoutHeaderOf(timeout),
       },
-      // Unless the redirect mode is `error`, `fetch` keeps a copy of the whole request body in memory.
+      // A request with a body uses the redirect mode `error`. In any other mode, `fetch` would keep a copy of
+      // the whole body in memory, to send it again after a redirect.
       redirect: body === undefined ? 'manual' : 'error',
       window: null,
       ...(bodyStream === undefined ? {} : { body: ReadableStream.from(bodyStream), duplex: 'half' }),

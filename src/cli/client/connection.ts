@@ -54,8 +54,8 @@ export async function findConnection(
 }
 
 /**
- * Sets the trusted CAs for all requests of this process, including streams. The SDK has no such option,
- * because it must not change the settings of an application's process.
+ * Makes all requests of this process, including streams, trust only the CAs in a PEM file. The SDK's option
+ * `ca` does not work this way, because a library must not change the settings of an application's process.
  */
 async function trustOnlyCasInFile(path: string): Promise<void> {
   const text = await readIfExists(path)
@@ -114,8 +114,8 @@ export async function readTokenFile(
 
 /**
  * Returns a function that reads the token from its file for each call, because the secret may be rotated
- * while a command runs. A pipe is read only once. The function reads synchronously, so that the SDK can still
- * batch calls that begin together.
+ * while a command runs. The function reads synchronously, so that the SDK can still batch calls that begin
+ * together. If the path is a pipe, which can be read only once, the token itself is returned.
  */
 async function reloadingToken(path: string, missing?: string): Promise<Token> {
   let lastSecret = await readTokenFile(path, missing)

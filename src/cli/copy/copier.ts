@@ -53,8 +53,9 @@ export class Copier {
    */
   static async open(job: Job, client: RemoteClient): Promise<Copier> {
     const { principal: caller, grants } = await client.me()
-    // Check a service token's write grants now, because a dry run sends no write that the cluster could
-    // refuse. Every other type of token may write all keys that it may read.
+    // Check now that a service token has the grants to write, because a dry run sends no write that the
+    // cluster could refuse. Other types of tokens need no check, because they may write every key that they
+    // may read.
     if (caller.type === 'component') {
       const principal = { type: caller.type, grants }
       for (const { store, key } of job.verb === 'move' ? [job.source, job.target] : [job.target]) {
@@ -144,8 +145,8 @@ export class Copier {
       let group: KeyMetadata[] = []
       let bytes = 0
       for (const metadata of page.keys) {
-        // Count the key's bytes five times, because the conditions and operations of a move repeat each key
-        // up to five times.
+        // Estimate how many bytes this key adds to the transaction. The key's name counts five times, because
+        // a move repeats it in two conditions and three operations.
         const addedBytes = metadata.size + 5 * Buffer.byteLength(target.key + metadata.key)
         if (group.length === maxGroupKeys || (group.length > 0 && bytes + addedBytes > maxGroupBytes)) {
           yield group
@@ -292,8 +293,9 @@ export class Copier {
   }
 
   /**
-   * Updates the target key's expiry, after another client has renewed the source key with `touch` during the
-   * move. The move's transaction cannot detect a `touch`, because a `touch` keeps the key's revision.
+   * Gives a moved key the expiry that its source had when it was deleted. Another client may have changed
+   * that expiry with `touch` after the move had read it. The move's conditions cannot detect that, because a
+   * `touch` keeps the key's revision.
    */
   async #applyRenewedExpiry(
     { entry, result, targetRevision }: PendingWrite,
@@ -304,8 +306,8 @@ export class Copier {
     const { contentType: _, ...expiry } = attributes
     const ifRevision = result.action === 'same' ? targetRevision : movedAt
     if (await undefinedIfConditionFails(this.#target.touch(result.to, { ...expiry, ifRevision }))) return
-    // The touch has failed, so the target key was overwritten, was deleted, or has expired before the renewal
-    // reached it. Write the key again only if it has expired.
+    // The new expiry could not be set, because the target key has been overwritten, has been deleted, or has
+    // expired. Only an expired key is written again, because it would still exist with the new expiry.
     if (entry.expires !== undefined && entry.expires.getTime() <= clusterTimeOf(await this.#client.me()))
       await undefinedIfConditionFails(
         this.#target.set(result.to, entry.value, { ...attributes, ifAbsent: true }),

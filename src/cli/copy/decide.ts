@@ -56,7 +56,8 @@ export function targetKey({ source, target }: Job, key: string): string {
 }
 
 /**
- * Whether a target key is also one of the job's source keys. A repeated run would then copy or move it again.
+ * Whether a target key is also among the job's source keys. Such a key must not be written, because running
+ * the command again would copy or move it a second time.
  */
 export function isAlsoSourceKey({ source, target, isPrefix }: Job, key: string): boolean {
   return source.store === target.store && (isPrefix ? key.startsWith(source.key) : key === source.key)

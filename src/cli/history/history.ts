@@ -117,8 +117,8 @@ async function purgeHistory(
   flags: PurgeFlags,
 ): Promise<void> {
   const store = client.store(flags.store)
-  // For an app's key it is unknown whether a current value exists, because an admin cannot read the keys of
-  // an app.
+  // Says in the output whether the key still has a current value, which a purge does not remove. For a key of
+  // an app the wording is general, because an admin cannot read that key to find out.
   const currentValueNote =
     appKey === undefined ? (await store.exists(key)) && 'the current value stays' : 'a current value stays'
   const location =
@@ -184,8 +184,9 @@ async function* mergedChanges(
       return { changes, next: await changes.next() }
     }),
   )
-  // Decides which prefix's next change is printed first. With `--deleted`, all have the same priority,
-  // because that output is in key order and the prefixes are already sorted.
+  // The change with the lowest priority number is printed next. With `--deleted` all changes have the same
+  // number, so the prefixes are printed one after the other. That gives key order, because the prefixes are
+  // sorted.
   const mergePriority = ({ revision }: HistoryChange) => (deleted ? 0 : reverse ? revision : -revision)
   for (let count = 0; count < limit; count++) {
     const [first] = changeStreams

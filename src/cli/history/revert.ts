@@ -120,8 +120,8 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
     progress.note(
       `If interrupted, continue with --to ${to} --as-of ${asOf}. To undo this revert, use --to ${asOf} and --by with your token's name.`,
     )
-  // If the plan has no writes, the user was not asked to confirm. So run the revert as a dry run, which only
-  // lists the skipped keys.
+  // If the plan has no writes, the user was not asked to confirm, so nothing may be written now either. The
+  // revert then runs as a dry run, only to list the skipped keys.
   const dryRun = plannedWriteCount === 0
   const result = await revert(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
     await printActions(keys.filter(needsAttention))

@@ -43,9 +43,8 @@ export function addImportCommand(program: Command): void {
       const result = await runImport(source, { api, progress, options }).finally(() => progress.end())
       const { losses, ...counts } = result
       const { skipped, dropped, firstBinaryKey } = losses
-      // The JSON field `areWords` is obsolete and always false, because the import refuses a file whose
-      // base64 values look like plain words. The field stays in the output, because shell scripts may read
-      // it.
+      // The field `areWords` of the JSON output is always false. It would mean that base64 values look like
+      // plain words, but the import refuses such a file. The field remains because shell scripts may read it.
       const body = { ...counts, skipped, dropped, dryRun: options.dryRun === true, areWords: false }
       print(options, body, formatSummary(result, options))
       if (firstBinaryKey !== undefined)

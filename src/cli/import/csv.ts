@@ -27,8 +27,8 @@ type Dialect = {
 type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
 
 /**
- * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `head` is the beginning of
- * the same text, from which the dialect is detected.
+ * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `firstText` is the beginning
+ * of the same file, from which the delimiter and the line ends are detected.
  */
 export async function* csvRows(
   chunks: AsyncIterable<Buffer>,
@@ -65,12 +65,13 @@ async function* csvRecords(
   const parser = new Parser({
     delimiter: [...new Set([delimiter, delimiter.charAt(0)])],
     record_delimiter: ['\r\n', '\n', ...(hasCrLines ? ['\r'] : [])],
-    // Parse as latin1, with one character per byte, because decoding as UTF-8 would silently replace invalid
-    // bytes.
+    // Parse as latin1, which gives one character for each byte. Parsing as UTF-8 would silently replace
+    // invalid bytes. `decodeCell` later checks each cell and decodes it as UTF-8.
     encoding: 'latin1',
     relax_column_count: true,
     max_record_size: maxLineBytes,
-    // Collect records in a callback, because a failed stream discards the records that precede the error.
+    // Collect the records in a callback instead of reading them from the stream. A stream that fails discards
+    // its buffered records, and those are needed to count the line of the error.
     on_record: (cells) => void parsedRecords.push(cells),
   })
   const parseFailure = finished(parser.resume()).catch((error: unknown) => error)

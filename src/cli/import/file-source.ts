@@ -80,8 +80,8 @@ export async function fileSource(
 }
 
 /**
- * Peeks at the beginning of a stream. `head` has at least `headBytes` unless the stream is shorter, and
- * `chunks` is still the whole stream.
+ * Reads the beginning of a stream without consuming it. `firstBytes` has at least `peekBytes` bytes unless
+ * the stream is shorter, and `chunks` is still the whole stream.
  */
 async function peekAtStart(
   stream: AsyncIterable<Buffer>,

@@ -1,5 +1,6 @@
 // Runs an import. A regular file is read twice: first to check all of it, so that a malformed file changes
-// nothing, and then to send it. A pipe and a Redis server are sent as they are read.
+// nothing, and then to send it. A pipe and a Redis server are sent as they are read. A dry run reads any
+// source only once.
 
 import { existsSync } from 'node:fs'
 
@@ -110,8 +111,8 @@ async function journalOf(
   { path, stats }: Input,
   { api, options, progress }: Context,
 ): Promise<Journal | undefined> {
-  // Use no journal for an SQLite database with a write-ahead log, because its data can change while its main
-  // file stays the same.
+  // An SQLite database with a write-ahead log cannot be resumed. The journal recognizes an unchanged source
+  // by the size and times of its file, but such a database can change while its main file stays the same.
   if (existsSync(`${path}-wal`)) return undefined
   const { id } = await api.request({ method: 'GET', path: '/v1/cluster', effect: 'none' })
   const { store, fromStore, format, ifAbsent } = options

@@ -5,7 +5,10 @@ import { readFile, rename, rm, writeFile } from 'node:fs/promises'
 
 import { hasCode } from '../../store/disk/disk.ts'
 
-/** How far an import has progressed. Each row that has been handled is in exactly one of the three counts. */
+/**
+ * How far an import has progressed. Each row that has been handled is counted once: in `keys` if it was
+ * written, and otherwise in `expired` or `kept`.
+ */
 export type ImportPosition = {
   readonly keys: number
   readonly expired: number

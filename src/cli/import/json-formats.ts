@@ -40,8 +40,8 @@ const consulFields = ['key', 'flags', 'value', 'namespace', 'partition']
 const etcdFields = ['key', 'value', 'create_revision', 'mod_revision', 'version', 'lease']
 
 /**
- * Reads the output of `trivet export`, and checks that the exported rows are followed by the end line with
- * their count.
+ * Reads the output of `trivet export`. A complete export ends with a line that has the number of its keys.
+ * The reader checks that line, in order to detect a truncated file.
  */
 function exportReader(): RecordReader {
   let exportedCount = 0
@@ -111,7 +111,10 @@ function readPlainExpiry(record: JsonRecord, now: Clock): Pick<NewKey, 'ttl' | '
   return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : now()))
 }
 
-/** The upper bound for a number of seconds. A larger number is probably a timestamp in milliseconds. */
+/**
+ * The upper bound for a TTL or timestamp in seconds. A larger number is refused, because it is probably a
+ * timestamp in milliseconds.
+ */
 const maxSeconds = 1e12
 
 function readSeconds(record: JsonRecord, name: string): number | undefined {
@@ -236,8 +239,8 @@ function fieldError({ location }: JsonRecord, name: string, expected: string): E
 }
 
 /**
- * The options for scanning a record's JSON a second time. They set no limits, because the record has already
- * been parsed once.
+ * The options with which `rawJsonOfField` scans a record. They set no limit on depth or size, because
+ * `JSON.parse` has already accepted the record.
  */
 const scanRules: JsonRules = {
   maxDepth: Number.POSITIVE_INFINITY,

@@ -1,8 +1,9 @@
 // Splits a stream of JSON into records, and buffers only one record at a time. A record is a top-level
-// object, an item of a top-level array, or an item of etcd's `kvs`.
+// object, an item of a top-level array, or an item of the array `kvs` in an etcd export.
 //
-// This module only finds the boundaries, and `JSON.parse` does the rest. A streaming parser would give
-// neither a record's line nor its text, which is needed to keep numbers exact.
+// This module only finds where each record begins and ends, and `JSON.parse` parses it. A streaming parser
+// would give neither a record's line number, which errors need, nor its original text, which keeps numbers
+// exact.
 
 import { isUtf8 } from 'node:buffer'
 
@@ -67,7 +68,8 @@ class Splitter {
       const record = this.#currentRecord
       if (record === undefined) {
         this.#readByteBetweenRecords(chunk[at])
-        // The byte that opens a record belongs to it.
+        // If this byte has opened a record, the position stays, so that the next iteration reads the byte as
+        // part of that record.
         if (this.#currentRecord === undefined) at += 1
         continue
       }
@@ -140,8 +142,8 @@ class Splitter {
   }
 
   /**
-   * Scans a record's bytes. Returns the position after the record, after the bracket that opens `kvs`, or
-   * after the chunk, whichever comes first.
+   * Scans the bytes of the current record in this chunk, and returns the position at which it has stopped. It
+   * stops after the record's end, after the bracket that opens etcd's array `kvs`, or at the chunk's end.
    */
   #scan(chunk: Buffer, start: number, record: OpenRecord): number {
     for (let at = start; at < chunk.length; at++) {

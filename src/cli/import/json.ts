@@ -10,7 +10,10 @@ import { type Clock, type Losses, type Row, rowError, type Source } from './rows
 /** The format is detected from the records in about this many bytes at the start of the file. */
 const sampleBytes = 1024 * 1024
 
-/** The warnings name at most this many lines whose base64 value looks like plain text. */
+/**
+ * The most warnings about single lines whose base64 value looks like plain text. Further such lines are only
+ * counted.
+ */
 const maxWarnings = 10
 
 export async function jsonSource(

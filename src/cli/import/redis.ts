@@ -108,8 +108,8 @@ function parseUrl(address: string): RedisAddress {
 }
 
 /**
- * Returns the TLS options for Redis. They add Node's built-in CAs again, because --ca has replaced them for
- * the whole process.
+ * Returns the TLS options for the connection to Redis. The flag `--ca` is meant for the Trivet cluster, but
+ * replaces the trusted CAs of the whole process. So these options trust Node's built-in CAs as well.
  */
 function tlsOptions(host: string): TlsOptions {
   const ca = new Set((['default', 'bundled', 'extra'] as const).flatMap((type) => getCACertificates(type)))
@@ -189,7 +189,10 @@ async function countTypes(redis: Redis, keys: readonly (Buffer | string)[], loss
   }
 }
 
-/** Sends commands for all keys in one round trip. A reply is undefined where the key is not a string. */
+/**
+ * Sends the commands for all keys in one round trip, and returns their replies. A reply is undefined if Redis
+ * has refused the command because the key's value is not a string.
+ */
 async function pipelined<Key>(
   redis: Redis,
   keys: readonly Key[],

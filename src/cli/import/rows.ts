@@ -39,7 +39,8 @@ export type Row = {
   /** The store in the source, if the source has named stores. */
   readonly store?: string
   /**
-   * Set if the row comes from `trivet export`. Such a row is known to be valid, because a store once held it.
+   * Set if the row comes from `trivet export`. A store has held such a row, so it is imported even if an
+   * ordinary write would refuse its content type.
    */
   readonly isExported?: boolean
 }
@@ -105,7 +106,9 @@ export function encodingError(location: string): Error {
   )
 }
 
-/** The latest expiry time that older servers accept: the end of the year 9999. */
+/**
+ * The default cap for expiry times: the end of the year 9999. Servers of older versions refuse later times.
+ */
 const maxTimestamp = Date.UTC(10_000, 0, 1) - 1
 
 /** Returns the expiry for a time in milliseconds since the epoch, capped at `latest`. */

@@ -34,8 +34,9 @@ export async function* spinRows(
   options: SpinOptions,
   losses: Losses,
 ): AsyncGenerator<readonly Row[]> {
-  // Read the file in place if possible. Otherwise use a temporary copy, because SQLite needs a regular file,
-  // and with a write-ahead log even a reader creates files next to it.
+  // Read the database in place if possible, and otherwise from a temporary copy. A pipe must be copied,
+  // because SQLite needs a regular file. A database with a write-ahead log in a read-only directory must be
+  // copied too, because SQLite creates files next to it even to read it.
   if (stats !== undefined && (!usesWal(head) || (await isWritable(dirname(path))))) {
     for await (const _ of chunks) break // Ending the iteration closes the file.
     yield* readDatabase(path, options, losses)
@@ -134,8 +135,8 @@ function* readStore(database: DatabaseSync, store: string, losses: Losses): Gene
 }
 
 /**
- * Whether a value may be a Spin counter. Spin writes a counter as 8 little-endian bytes, without any type
- * marker. Eight printable ASCII bytes are taken as text, because they would be a count above 2 * 10^18.
+ * Whether a value may be a Spin counter, which is 8 little-endian bytes without any type marker. A value of 8
+ * printable ASCII characters counts as text, because as a counter it would be above 2 * 10^18.
  */
 function mayBeCounter(value: Uint8Array): boolean {
   return value.length === 8 && value.some((byte) => byte < 0x20 || byte > 0x7e)

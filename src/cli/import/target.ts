@@ -30,8 +30,9 @@ export type TargetOptions = {
 }
 
 /**
- * Predicts whether an import exceeds a store's quota. `sizes` has the value sizes of earlier rows by key,
- * because a key may occur twice.
+ * The data for predicting whether an import will exceed a store's quota. `usage` is the store's usage before
+ * the import, and `growth` is what the rows so far add. The value sizes of those rows are kept by key,
+ * because a later row may replace the same key.
  */
 type QuotaForecast = { readonly usage: QuotaUsage; readonly sizes: Map<string, number>; growth: Growth }
 
@@ -41,8 +42,8 @@ type QuotaForecast = { readonly usage: QuotaUsage; readonly sizes: Map<string, n
 const maxRememberedKeys = 100_000
 
 /**
- * The most keys in one request that checks for existence. This many fit into a request body even if they are
- * the longest keys.
+ * The most keys whose existence one batch request checks. This many keys fit into a request body even if each
+ * has the maximum length.
  */
 const keysPerRequest = 200
 
@@ -54,11 +55,14 @@ export class Target {
   readonly #quotaForecasts = new Map<string, QuotaForecast>()
   #longestKeyBytes = 0
   /**
-   * Whether this import has already written a key through the restore route. The audit log then has an entry
-   * for it, and later restore requests are marked as continuations.
+   * Whether this import has already written a key through the REST route for restores. That first write makes
+   * an entry in the audit log. Later requests are marked as `continued`, so that they add no further entries.
    */
   #hasSentRestoreRequest = false
-  /** The description of the caller's token, and the offset of the cluster's time from `performance.now()`. */
+  /**
+   * The cached response of `/v1/me`, which describes the token, and the offset of the cluster's time from
+   * `performance.now()`.
+   */
   #caller: { readonly me: Me; readonly aheadMs: number } | undefined
 
   constructor(api: ApiClient, options: TargetOptions) {
@@ -106,8 +110,8 @@ export class Target {
   }
 
   /**
-   * Checks the lengths of keys. Only the cluster knows its limit, so this asks the cluster about each key
-   * that is longer than all earlier keys.
+   * Rejects if a key is too long for the cluster. The client does not know that limit, so it looks up each
+   * key that is longer than all earlier keys. The cluster refuses the lookup of a key that is too long.
    */
   async #checkKeyLengths(rows: readonly Row[]): Promise<void> {
     const rowsWithLongerKeys = rows.filter(({ entry }) => {
@@ -135,8 +139,8 @@ export class Target {
 
   /**
    * Adds a row to its store's predicted usage, and throws if the store's quota would be exceeded. If the key
-   * exists, its old value is assumed to be as large as the new value, because a batch request cannot fetch
-   * only a value's size.
+   * already exists, the prediction assumes that its size stays the same. The old size is unknown, because a
+   * batch request cannot fetch a size without the value.
    */
   #addToQuotaForecast(row: Row, exists: boolean): void {
     const { key, value } = row.entry
@@ -155,8 +159,9 @@ export class Target {
   }
 
   /**
-   * Sends a batch request. It has no idempotency key, so that the cluster need not remember it. A retry is
-   * still safe, because it sets the same values.
+   * Sends operations in one batch request, and returns their results. The request has no idempotency key,
+   * which saves the cluster from remembering its outcome. A retry is still safe, because it sets the same
+   * values.
    */
   async #sendBatch(operations: readonly object[]): Promise<readonly Body[]> {
     const response = await this.#api.request({
@@ -192,7 +197,8 @@ export class Target {
       const firstFailureIndex = results.findIndex((result) => result instanceof TrivetError)
       const doneCount = firstFailureIndex === -1 ? results.length : firstFailureIndex
       existingCount += results.slice(0, doneCount).filter((existed) => existed).length
-      // Retry all rows from the first failure on, because if a key occurs twice, its last row must win.
+      // Send all rows from the first failed one again, even those that have succeeded. A key may occur in
+      // several rows, and its last row must be written last.
       pendingRows = pendingRows.slice(doneCount)
       if (doneCount > 0) deadline = performance.now() + this.#api.timeoutMs
       const error = results[doneCount]
@@ -237,8 +243,8 @@ export class Target {
   }
 
   /**
-   * Throws if the cluster would refuse to set this row. The check is local, because a dry run sends the
-   * cluster only `exists` operations.
+   * Throws if the cluster would refuse to set this row. The client repeats the cluster's checks itself,
+   * because it must find the error without writing anything.
    */
   #checkRow(row: Row, { principal, grants }: Me): void {
     const { key, value, contentType, ttl = 'none' } = row.entry
@@ -284,8 +290,9 @@ export class Target {
       const results = await this.#sendBatch(operations)
       return rows.map((row, at) => readResult(results[at] ?? {}, row))
     } catch (error) {
-      // Split a request that is too large, because only the cluster knows its limit for a body. Even a single
-      // value may exceed that limit.
+      // The client does not know the cluster's size limit for a request. So if a request is too large, it
+      // sends only the first half of the rows. A single row that is still too large is sent with PUT, whose
+      // limit is that of a value.
       if (!(error instanceof TrivetError) || error.code !== 'request-too-large') throw error
       if (rows.length > 1) return this.#sendRows(rows.slice(0, Math.ceil(rows.length / 2)))
       return Promise.all(rows.map((row) => (dryRun ? errorAtRow(error, row) : this.#putRow(row))))
@@ -346,9 +353,9 @@ export class Target {
 }
 
 /**
- * Whether a row must be written with a restore request, because an ordinary write over REST would refuse its
- * content type. An embedded node can store a content type that is not a valid media type, and an export then
- * contains that type.
+ * Whether a row must be written through the REST route for restores, because an ordinary write would refuse
+ * its content type. That happens if an embedded node has stored a content type that is not a valid media
+ * type, and the key was then exported.
  */
 function needsRestoreRequest({ isExported, entry: { contentType, ttl = 'none' } }: Row): boolean {
   if (isExported !== true || contentType === undefined || ttl !== 'none') return false

@@ -33,8 +33,8 @@ type Flags = ConnectionOptions & {
 }
 
 /**
- * The signals that ask a server to reload. A command that dies of one of them was not meant to end, and is
- * restarted.
+ * The signals that conventionally ask a server to reload its configuration. If `--signal` sends one and the
+ * command dies of it, the user did not mean to end the command, so it is restarted.
  */
 const reloadSignals: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2']
 
@@ -156,9 +156,9 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
         warn(`The command has ended at the ${fatalChangeSignal} that announced a change.`)
       return status
     }
-    // Do not add an `await` between this line and the next start of the command. That start must read the
-    // keys before another change can arrive, so that one restart covers all changes made while the command
-    // stopped.
+    // From here on, a change of the keys causes another restart. Changes that arrived while the command was
+    // stopping are already in `values`, so one restart covers them all. Do not add an `await` before the next
+    // start, because a change during that wait would cause a needless restart.
     restartController = new AbortController()
   }
 }

@@ -11,8 +11,9 @@ import { printable } from '../terminal-text.ts'
 /** Linux's size limit for one environment variable, including its name, `=` and the final null byte. */
 const maxVariableBytes = 128 * 1024
 /**
- * The size limit for all variables: half of what macOS allows for arguments and variables together. It is
- * checked in advance, because a restart must know that the new command can start.
+ * The size limit for all variables together: half of what macOS allows for arguments and variables.
+ * `trivet run` checks the size itself, so that it never stops a running command for a restart that the system
+ * would refuse.
  */
 const maxTotalBytes = 512 * 1024
 const pointerBytes = 8

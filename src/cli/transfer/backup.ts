@@ -66,8 +66,8 @@ export function addBackupCommands(program: Command): void {
 
 /** Writes a verified backup to this file, and prints its summary. */
 export async function backup(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
-  // Use `findConnection` rather than `connectionOf`, which would make the command exit with success if its
-  // output pipe closes.
+  // A backup must fail if its output pipe closes early. So this calls `findConnection` instead of
+  // `connectionOf`, which makes a command exit with success in that case.
   const connection = await findConnection(options, process.env)
   // If the output is a named pipe, open it before sending the request. Otherwise a failed request would leave
   // the pipe unopened, and the program that reads the pipe would wait forever.
@@ -107,8 +107,8 @@ export async function restore(
   let body: Body
   let keyCount: number
   if (input.stats === undefined) {
-    // A pipe cannot be verified before the upload. The cluster verifies the counts and the digest before any
-    // key becomes visible.
+    // A backup from a pipe is uploaded without a local check, because a pipe can be read only once. That is
+    // safe, because the cluster verifies the counts and the digest before any key becomes visible.
     const readFromStart = makePipeReplayable(input.read())
     keyCount = await keyCountInHeader(readFromStart())
     body = await upload(readFromStart)
@@ -141,8 +141,8 @@ function warnOfRestoredTokens({ tokens, tokenCount }: Body): void {
 }
 
 /**
- * The most bytes of a piped backup that are buffered, so that the upload can be retried at another node. A
- * node refuses a restore early, and its refusal arrives before this many bytes have been sent.
+ * The most bytes of a piped backup that are kept in memory, so that the upload can start again at another
+ * node. That is enough, because a node that refuses a restore does so at the beginning of the upload.
  */
 const maxReplayBytes = 64 * 1024 * 1024
 
@@ -152,8 +152,8 @@ const maxReplayBytes = 64 * 1024 * 1024
  */
 function makePipeReplayable(pipe: AsyncIterable<Buffer>): () => AsyncIterable<Buffer> {
   const iterator = pipe[Symbol.asyncIterator]()
-  // Buffer promises instead of chunks, because an abandoned attempt may still be waiting for a chunk that the
-  // next attempt needs.
+  // The buffer has the promises of the chunks, not the chunks. An abandoned attempt may still be waiting for
+  // the pipe's next chunk, and the next attempt must get that same chunk.
   const chunks: Promise<IteratorResult<Buffer>>[] = []
   let isReplayable = true
   let latestAttempt = 0

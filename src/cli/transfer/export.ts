@@ -92,7 +92,8 @@ async function copyLines(
 ): Promise<EndLine> {
   const { end, store } = options
   const prefixes = disjointPrefixes(options.prefix)
-  // Use one listing for all prefixes, because separate listings would read different revisions.
+  // List the common prefix once, and filter its keys below. A separate listing for each prefix would read
+  // each at a different revision.
   const prefix = commonPrefix(prefixes)
   using api = new ApiClient(connection)
   const at = await resolvePoint(options.at, api)
@@ -113,7 +114,8 @@ async function copyLines(
     // written twice.
     if (row['key'] === earlierProgress.lastKey) continue
     if (!prefixes.some((one) => String(row['key']).startsWith(one))) continue
-    // Leave out leased keys, because an import would make them permanent.
+    // Leave out the keys of leases. An export cannot contain the lease, so an import would make these keys
+    // permanent.
     if (row['leased'] === true) continue
     await write(Buffer.concat([line.bytes, Buffer.from('\n')]))
     count += 1

@@ -124,8 +124,9 @@ async function planForNewStore(
 }
 
 /**
- * Opens a backup for several passes. The file is opened only once, so replacing it meanwhile has no effect. A
- * pipe is copied to a temporary file, because it can be read only once.
+ * Opens a backup so that it can be read several times. All passes use one file handle, so they read the same
+ * data even if the file is replaced meanwhile. A pipe is copied to a temporary file, because it can be read
+ * only once.
  */
 async function openSeekable(path: string): Promise<FileHandle> {
   const input = await openInput(path)

@@ -1,5 +1,5 @@
-// Keeps renewing a lease or the key of a lock. Aborts a signal before the cluster can have expired the lease
-// or key.
+// Keeps renewing a lease or the key of a lock. If the renewals fail, it aborts a signal to warn the owner.
+// The signal aborts before the cluster can have expired the lease or key.
 
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { isProgrammingError, isTransient } from '../failures.ts'
@@ -7,16 +7,17 @@ import { sleep } from '../transport/sleep.ts'
 import type { CallOptions } from '../types.ts'
 
 /**
- * The owner relies on a renewal for only this fraction of the TTL. The rest is a safety margin, because the
- * cluster's time may run up to 10% faster than the nodes' clocks (`safety.md`, rule 23), and clocks drift.
+ * After a renewal, the client assumes that the lease or key exists for only this fraction of the TTL. The
+ * rest is a safety margin, because the cluster's time may run up to 10% faster than the nodes' clocks
+ * (`safety.md`, rule 23), and clocks drift.
  */
 const trustedTtlFraction = 0.8
 const renewalsPerTtl = 3
 /** The pause after a failed renewal, as a fraction of the TTL. */
 const retryPauseTtlFraction = 1 / 30
 /**
- * After this fraction of the TTL without a response, the renewal is also sent on another connection. That
- * leaves time to ask four nodes.
+ * If a renewal has no response after this fraction of the TTL, it is also sent on another connection. The
+ * fraction is small enough to try four nodes before the lease counts as lost.
  */
 const hedgeDelayTtlFraction = 1 / 8
 const maxHedgeMs = 2000
@@ -52,7 +53,8 @@ export class KeepAlive {
   /** Aborts when the renewals end, for any reason. */
   readonly #renewalAborter = new AbortController()
   /**
-   * The lease or key exists until this value of `performance.now()`, even if the cluster cannot be reached.
+   * Until this value of `performance.now()`, the lease or key cannot have expired, even if no further renewal
+   * succeeds.
    */
   #trustedUntil = 0
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -68,19 +70,22 @@ export class KeepAlive {
 
   /** Aborts as soon as the lease or key may have expired. */
   get signal(): AbortSignal {
-    // Checks the deadline here too. After a pause of the process, the owner may read the signal before the
-    // overdue timer has fired.
+    // Checks for the expiry here, and does not rely on the timer alone. After a pause of the process, the
+    // owner may read the signal before the overdue timer has fired.
     if (!this.#renewalAborter.signal.aborted && performance.now() >= this.#trustedUntil) this.#expire()
     return this.#lostAborter.signal
   }
 
-  /** Ends the renewals without aborting the signal. */
+  /** Ends the renewals, without telling the owner that the lease or key is lost. */
   stop(): void {
     clearTimeout(this.#timer)
     this.#renewalAborter.abort()
   }
 
-  /** Ends the renewals and aborts the signal, unless they have ended already. */
+  /**
+   * Ends the renewals, and aborts `signal` to tell the owner that the lease or key is lost. Does nothing if
+   * the renewals have already ended.
+   */
   abort(code: ErrorCode, why: string, cause?: unknown): void {
     if (this.#renewalAborter.signal.aborted) return
     this.stop()
@@ -101,7 +106,8 @@ export class KeepAlive {
       } catch (error) {
         if (signal.aborted) return
         this.#recordFailure(error)
-        // Retries soon after a failure. Even a renewal with an unknown outcome counts as failed.
+        // Retries soon, instead of after the usual interval. A renewal with an unknown outcome counts as
+        // failed too, because the owner must not rely on it.
         nextRenewalAt = performance.now() + ttlMs * retryPauseTtlFraction
       }
     }

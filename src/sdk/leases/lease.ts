@@ -50,16 +50,17 @@ export async function acquireLease(
   const ttlMs = toMilliseconds(ttl, 'ttl')
   let sentAt = performance.now()
   const id = await backend.grant(ttlText(ttlMs), options)
-  // Renews at once if the grant was slow, for example because the request first waited at a frozen node. The
-  // client counts the TTL from the start of the request, so little of the TTL is left.
+  // If creating the lease took more than half of its TTL, the client renews it at once. The client must count
+  // the TTL from when it sent the request, so it would soon consider the lease lost. This happens, for
+  // example, if the request first waited at a frozen node.
   if (performance.now() - sentAt > ttlMs / 2) {
     const renewedAt = performance.now()
     try {
       await backend.renew(id, { signal: options.signal, hedgeMs: hedgeMsOf(ttlMs) })
       sentAt = renewedAt
     } catch (error) {
-      // Ignores a failed renewal, because the lease was granted. If the lease is lost, its signal tells the
-      // caller.
+      // A failed renewal does not fail the call, because the lease was created. If the lease is lost later,
+      // the caller learns that from the lease's signal.
       if (!(error instanceof TrivetError) || options.signal?.aborted === true) throw error
     }
   }

@@ -42,8 +42,9 @@ export interface Registration extends AsyncDisposable {
 
 const maxPauseMs = 1000
 /**
- * The pause after a refusal. It is longer than after an outage, because a refusal lasts longer and nodes log
- * each refusal.
+ * The pause before the next attempt, after the cluster has refused to write the key. It is longer than the
+ * pause during an outage, because the cause of a refusal usually lasts longer, and because nodes log each
+ * refusal.
  */
 const refusalPauseMs = 2000
 
@@ -68,7 +69,7 @@ class KeyRegistration implements Registration {
   readonly key: string
   readonly signal: AbortSignal
   readonly #backend: Backend
-  /** Owns the leases, so closing it revokes them. */
+  /** Every lease of this registration is acquired in this scope, so closing the scope revokes the leases. */
   readonly #scope: Scope
   readonly #setOperation: SetOperation
   readonly #ttlMs: number
@@ -105,8 +106,8 @@ class KeyRegistration implements Registration {
     for (let lease = firstLease; ; ) {
       const { signal } = lease
       if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve))
-      // Revokes the old lease only after the key is written under the new lease. So a key that still exists
-      // never disappears for watchers.
+      // The old lease may still exist in the cluster, and revoking it would delete the key. So it is revoked
+      // only after the key has moved to a new lease, and watchers see no gap.
       const lostLease = lease
       lease = await this.#writeAgain().finally(() => lostLease.revoke())
     }
@@ -114,7 +115,8 @@ class KeyRegistration implements Registration {
 
   async #writeAgain(): Promise<Lease> {
     for (;;) {
-      // The pause is random, because all applications lose their leases in the same outage.
+      // The pause is random, because an outage ends the leases of all applications together, and they should
+      // not all retry at the same moment.
       await sleep(Math.random() * Math.min(this.#ttlMs / 10, maxPauseMs), this.signal)
       try {
         await this.#revisionGuard.requireNotBehind(this.signal)
@@ -135,11 +137,12 @@ class KeyRegistration implements Registration {
     const { store, key, value, contentType } = this.#setOperation
     const lease = await acquireLease(this.#backend.leases, this.#scope, this.#ttlMs, { signal })
     try {
-      // Checks the cluster's revision after the grant, because the lease may come from a new, empty cluster.
-      // A key in that cluster would prevent its restore.
+      // The cluster may have been replaced by a new, empty one just before it granted this lease. So its
+      // revision is checked here, before the write. A backup can be restored only into a cluster without
+      // keys.
       await this.#revisionGuard.requireNotBehind(signal)
-      // The write is conditional, because a delayed write of an earlier attempt must not move the key back to
-      // an abandoned lease.
+      // Writes with `update` instead of `set`, which makes the write conditional on the key's revision. A
+      // plain `set` of an earlier attempt could arrive late, and attach the key to an abandoned lease again.
       const change = () => value
       const options = { lease, contentType, signal }
       const updateResult = await update(this.#backend, this.#scope, { store, key, change }, options)

@@ -1,5 +1,5 @@
-// Runs for an election repeatedly, until the caller's function has finished while the candidate was the
-// leader.
+// Implements `Election.campaign`: acquires the election's lock, and runs the caller's function. If the lock
+// is lost before the function has finished, it acquires the lock and runs the function again.
 
 import type { Backend } from '../backend.ts'
 import { isTransient, isTrivetError } from '../failures.ts'
@@ -61,8 +61,9 @@ export async function campaign<Result>(
     } catch (error) {
       signal.throwIfAborted()
       const { aborted, reason } = lock.signal
-      // Campaigns again if the failure is not the function's fault: the lock was lost, the cluster was
-      // unavailable, or the cluster now refuses this client. A failed release reveals the last case.
+      // The candidate campaigns again unless the function has failed by its own fault. It is not at fault if
+      // the lock was lost, the cluster was unavailable, or the cluster now refuses this client. To detect the
+      // last case, the code tries to release the lock, which such a cluster refuses too.
       const isExternalFailure = aborted || isFenced(error) || isTransient(error)
       if (!isExternalFailure && (!isTrivetError(error) || (await lock.release()))) throw error
       reporter.report(aborted && Object(error).name === 'AbortError' ? reason : error)
@@ -84,8 +85,8 @@ function withCallerSignal(lock: Lock, signal: AbortSignal | undefined): Lock {
     token,
     check,
     get signal() {
-      // Reading `lock.signal` checks whether the lock has expired, which matters after a pause of the
-      // process.
+      // The getter `lock.signal` aborts that signal if the lock's time has run out. It is read here for that
+      // effect, because after a pause of the process the expiry timer may not have fired yet.
       void lock.signal
       return combinedSignal
     },

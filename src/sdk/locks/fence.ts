@@ -26,8 +26,8 @@ export function fenceOf({ fence }: FenceOptions): readonly TransactionCondition[
 }
 
 /**
- * Rejects if the lock is lost. Call it after a failed commit, because the commit does not say which condition
- * has failed.
+ * Rejects with `condition-failed` if the lock of the `fence` option is lost. Call it after a failed commit,
+ * to tell a lost lock from an ordinary conflict. The commit's result does not say which condition has failed.
  */
 export async function requireFence(
   backend: Backend,

@@ -9,8 +9,9 @@ import type { KeysOptions } from '../types.ts'
 type CountKeys = (options: CountOptions) => Promise<KeyCount>
 
 /**
- * A listing with a limit up to this number is read completely before any row is yielded. If it contains the
- * key of a lock, the listing starts again without the limit.
+ * A listing with a limit up to this number is first requested with that limit, and buffered. If keys of locks
+ * have used up part of the limit, the result would be too short, so the listing is repeated without a limit.
+ * Listings with a larger limit are requested without a limit from the start.
  */
 const maxBufferedRows = 100
 
@@ -41,8 +42,9 @@ export async function* listWithoutLocks<
 }
 
 /**
- * Counts without the keys of locks. With a delimiter this takes two requests, because a node groups a count
- * in only one way. So the totals and the prefixes may be from different revisions.
+ * Counts the keys of a range, and subtracts the keys of locks. To find those, it asks for a count that is
+ * grouped by `/.lock/`. A count can be grouped in only one way, so the caller's own delimiter needs a second
+ * request. The totals and the prefixes may then be from different revisions.
  */
 export async function countWithoutLocks(count: CountKeys, options: CountOptions): Promise<KeyCount> {
   checkLimit(options.limit, countLimits.prefixes)
@@ -80,8 +82,9 @@ async function countLocks(count: CountKeys, options: CountOptions): Promise<Requ
     const totals = await count({ ...options, delimiter: undefined })
     return { ...totals, prefixes: [{ ...totals, prefix }] }
   }
-  // Groups the keys by `/.lock/`. A node looks for delimiters only after the prefix, so if the prefix ends
-  // inside `/.lock/`, the rest of that text is a delimiter too.
+  // Uses `/.lock/` as the delimiter, so that the count has one group for each lock. A node looks for
+  // delimiters only after the prefix, and the prefix may end with the first part of `/.lock/`. In that case
+  // the remaining part is added as another delimiter.
   const delimiter = Array.from(lockSegment, (_, at) => at)
     .filter((at) => prefix.endsWith(lockSegment.slice(0, at)))
     .map((at) => lockSegment.slice(at))

@@ -67,7 +67,7 @@ export interface Lock extends AsyncDisposable {
 
 const minTtlMs = 1000
 const maxTtlMs = 86_400_000
-/** The longest time that a timer can wait. */
+/** The longest delay of `setTimeout`, and so the longest `wait`. */
 const maxWaitMs = 2 ** 31 - 1
 
 /** For each client and lock, a promise that resolves when all callers so far have joined the lock's queue. */
@@ -98,8 +98,9 @@ export async function acquire(queue: LockQueue, scope: Scope, options: LockOptio
 }
 
 /**
- * The callers of one client join the queue one after the other, so that they get the lock in the order of
- * their calls.
+ * Makes the callers of one client join a lock's queue one after the other, so that they get the lock in the
+ * order of their calls. Returns what this caller must wait for, and the function that lets the next caller
+ * join.
  */
 function nextJoinSlot({ store, name }: LockQueue, client: Scope): JoinSlot {
   if (hasIsolatedRequests) return { previous: undefined, done: () => {} }

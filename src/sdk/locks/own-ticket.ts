@@ -1,10 +1,14 @@
-// A client's ticket in the queue of a lock: a key that expires unless its owner renews it.
+// This client's own ticket in the queue of a lock. A ticket is a key with a TTL, which its client keeps
+// renewing.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { KeepAlive, type RenewalOptions } from '../leases/keep-alive.ts'
 import type { Link, LockQueue, Ticket } from './queue.ts'
 
-/** How long to try to delete a leftover key, in milliseconds. If that fails, the key expires by itself. */
+/**
+ * How long the client tries to delete a key that a failed call may have left in a lock's queue. If that
+ * fails, the key expires by itself.
+ */
 const leftoverDeleteTimeoutMs = 1000
 
 /** `sentAt` is the value of `performance.now()` just before the key was written. */
@@ -14,8 +18,8 @@ export class OwnTicket implements Ticket {
   readonly #queue: LockQueue
   readonly key: string
   /**
-   * Names the ticket ahead of this ticket, in a long queue. When this client leaves, it tells the client
-   * behind it to wait for that ticket.
+   * Points to the ticket that this client waits for, if the queue is long enough to use links (`queue.ts`).
+   * When this client leaves the queue, it passes the link on to the client behind it.
    */
   link: Link
   /** The revision of the key, which renewals do not change. Later tickets have larger revisions. */
@@ -37,7 +41,7 @@ export class OwnTicket implements Ticket {
     })
   }
 
-  /** Aborts when the key may not exist any more. */
+  /** Aborts when the ticket's key may have expired or been deleted. */
   get signal(): AbortSignal {
     return this.#keepAlive.signal
   }
@@ -51,8 +55,8 @@ export class OwnTicket implements Ticket {
   }
 
   /**
-   * Deletes the key. Resolves with true if the key still existed and is now deleted. Otherwise any leftover
-   * key expires.
+   * Leaves the queue by deleting the ticket's key. Resolves with true if the key still existed and is now
+   * deleted. If the delete fails, the key expires by itself.
    */
   release(): Promise<boolean> {
     this.#releaseResult ??= this.#remove()
@@ -75,7 +79,8 @@ export class OwnTicket implements Ticket {
 
   async #remove(): Promise<boolean> {
     if (!this.signal.aborted) return this.#delete()
-    // Deletes the key of a lost ticket too, because the key may still exist and would block the queue.
+    // The ticket counts as lost, but its key may still exist, and would then block the queue until it
+    // expires. So the client tries to delete the key anyway.
     await deleteLeftoverKey(this.#queue, this.key)
     return false
   }

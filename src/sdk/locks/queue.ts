@@ -20,29 +20,30 @@ import { ForgottenReads } from '../results.ts'
 import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
 import { unordered } from '../write-order.ts'
 
-/** A client's key in the queue. */
+/** A client's entry in the queue of a lock: its key, and the key's revision, which gives its position. */
 export type Ticket = Pick<EntryHead, 'key' | 'revision'>
 
 export type Holder = Ticket & { readonly value: string }
 
 /**
- * A pointer from a ticket to the nearest linked ticket ahead of it in the queue. New tickets join at the end,
- * so no ticket can come between the two later.
+ * Points from a ticket to the nearest linked ticket ahead of it in the queue. `none` means that there is no
+ * such ticket, and `unknown` means that the client must list the queue to find out. New tickets join at the
+ * end, so no ticket can come between the two later.
  */
 export type Link = Ticket | 'none' | 'unknown'
 
 export type NewTicket = { readonly key: string; readonly value: string; readonly ttlMs: number }
 
 /**
- * In a queue with more keys than this, each client records which ticket is ahead of its own, so that it need
- * not list the queue.
+ * The most keys that a client lists to find its predecessor in the queue. If the queue is longer, the client
+ * takes a linked ticket, which tells it the ticket ahead without a listing.
  */
 const maxUnlinkedQueueLength = 16
 const tailKeyTtl = '1m'
 
 /**
- * The content type of the keys that store a link between two tickets. The link is a parameter of the content
- * type, because a store may limit its values to a few bytes.
+ * The content type of the keys that store a link between two tickets. The link is stored as a parameter of
+ * the content type instead of as the value, because a store may limit its values to a few bytes.
  */
 const linkContentType = 'application/x-trivet-lock'
 
@@ -73,7 +74,8 @@ export class LockQueue {
   }
 
   /**
-   * Adds a ticket at the end of the queue. The same write deletes `obsolete`, the client's earlier tickets.
+   * Adds a ticket at the end of the queue. The same write deletes `obsoleteKeys`, which are the tickets of
+   * this caller's earlier attempts.
    */
   async add(
     { key, value, ttlMs }: NewTicket,
@@ -92,8 +94,9 @@ export class LockQueue {
     if (onSuccess.length === 1)
       return { revision: (await this.#backend.run(setTicket, options)).revision, link: 'unknown' }
     try {
-      // This write does not wait for the client's other writes, and they do not wait for it. Otherwise a
-      // release would wait for every caller that joins the queue. The cluster orders the queue anyway.
+      // This transaction is exempt from the client's order of writes. Joins and releases all write the tail
+      // key, so a release would otherwise wait for every caller of this client that is joining. The queue
+      // stays correct, because the cluster's revisions decide its order.
       const { revision, results } = await this.#backend.transact(
         { conditions: [], onSuccess, onFailure: [] },
         unordered(options),
@@ -131,8 +134,9 @@ export class LockQueue {
         const [, result] = (await this.#backend.transact(handoverTransaction, unordered({}))).results
         return result?.op === 'delete' && result.deleted
       } catch (error) {
-        // A full disk or quota refuses the write that tells the next client whom to wait for. Then only the
-        // ticket is deleted.
+        // A full disk or a quota may refuse the transaction, because it writes a key that tells the next
+        // client which ticket to wait for. The lock must still be released, so the code below deletes only
+        // the ticket.
         if (!(error instanceof TrivetError) || !['storage-full', 'quota-exceeded'].includes(error.code))
           throw error
       }
@@ -168,7 +172,10 @@ export class LockQueue {
     return rows.filter(({ key }) => this.#isTicket(key)).sort(byRevision)
   }
 
-  /** Lists the tickets without links, and the caller's ticket if it still exists, oldest first. */
+  /**
+   * Lists the plain (unlinked) tickets, oldest first. The caller's own ticket is included even if it is
+   * linked, provided that it still exists.
+   */
   async listPlain(ownTicket: Ticket, { signal }: CallOptions): Promise<readonly Ticket[]> {
     const [plain, linked] = await Promise.all([
       this.#list({ start: `${this.#prefix}.`, signal }),
@@ -192,8 +199,9 @@ export class LockQueue {
   }
 
   /**
-   * Resolves when this ticket has left the queue. The result points to the ticket that the client must wait
-   * for next. Changes of other tickets do not wake the client.
+   * Waits until another client's ticket has left the queue. Resolves with the link to the ticket that the
+   * caller must wait for next. Only that one ticket is watched, so changes of other tickets do not wake the
+   * caller.
    */
   async waitUntilGone({ key, revision }: Ticket, { signal }: CallOptions): Promise<Link> {
     let exists = false
@@ -210,8 +218,9 @@ export class LockQueue {
 
   /** Yields the current holder, and then each new holder. Yields undefined while the queue is empty. */
   async *holders({ signal }: CallOptions): AsyncGenerator<Holder | undefined, void, undefined> {
-    // The map stays ordered by revision once the snapshot is sorted, because later events arrive in the order
-    // of their revisions.
+    // The map is kept in the order of revisions, so that its first entry is the lock's holder. The snapshot
+    // arrives in key order, and is sorted once. Later events arrive in the order of their revisions, and are
+    // appended.
     let tickets = new Map<string, Holder>()
     let isLoaded = false
     let lastYieldedRevision: number | undefined
@@ -259,16 +268,17 @@ export class LockQueue {
   }
 
   /**
-   * Whether the key belongs to a linked ticket. All keys that sort before `.` count as linked, because
-   * `listPlain` lists the rest.
+   * Whether the key belongs to a linked ticket, whose id begins with `-`. `listPlain` lists the keys from `.`
+   * on. So every key that sorts before `.` counts as linked here, and each ticket is either plain or linked.
    */
   #isLinked(key: string): boolean {
     return key.charAt(this.#prefix.length) < '.'
   }
 
   /**
-   * Encodes a link to a ticket as a content type. The link in the tail key omits the ticket's revision,
-   * because the tail key has that same revision.
+   * Encodes a link to a ticket as a content type. For the tail key the link has no revision, which is not
+   * known before the write. The tail key is written in the same transaction as the ticket, so its own
+   * revision is the ticket's.
    */
   #formatLink(link: 'none' | { readonly key: string; readonly revision?: number }): string {
     if (link === 'none') return linkContentType

@@ -16,14 +16,17 @@ export type WaiterOptions = {
 }
 
 /**
- * Orders the callers of one client. A caller joins the queue after `previous` has resolved, and then calls
- * `done`.
+ * Makes the callers of one client join a lock's queue in the order of their calls. A caller joins after
+ * `previous` has resolved, and then calls `done` to let the next caller join.
  */
 export type JoinSlot = { readonly previous: Promise<unknown> | undefined; readonly done: () => void }
 
 /** The pause between two attempts while the cluster is unavailable. */
 const retryPauseMs = 250
-/** The waiter remembers at most this many keys of failed attempts. Older keys are left to expire. */
+/**
+ * The most keys of failed attempts that a waiter remembers in order to delete them. Older keys are left to
+ * expire.
+ */
 const maxObsoleteKeys = 100
 
 export class Waiter {
@@ -67,9 +70,10 @@ export class Waiter {
         if (!ticket.signal.aborted) return ticket
         const reason: TrivetError = ticket.signal.reason
         if (reason.code === 'internal') throw reason
-        // The ticket expired while this process or the cluster was paused. Before joining again, wait until
-        // the cluster has reached the ticket's revision. A cluster behind that revision is new and waits for
-        // its restore. A ticket there would get too small a fencing token, and would prevent the restore.
+        // The ticket has expired, for example during a pause of this process or an outage, so the caller
+        // joins again. First it waits until the cluster has reached the old ticket's revision. A cluster
+        // below that revision is a new one that waits for its backup to be restored. A ticket there would get
+        // too small a fencing token, and its key would prevent the restore.
         await this.#retry((signal) => this.#queue.waitForRevisionOf(ticket, { signal }), this.#signal)
       }
     } catch (error) {
@@ -122,11 +126,11 @@ export class Waiter {
     this.#ticket = undefined
     return this.#retry(async () => {
       const key = this.#queue.newKey(kind)
-      // The key's TTL cannot begin before this time.
+      // The TTL is counted from before the request, because the cluster cannot have started it any earlier.
       const sentAt = performance.now()
       try {
-        // Closing the store does not abort this write, because the delete that follows could overtake the
-        // write.
+        // This write gets only the caller's signal, so closing the store does not abort it. After an abort
+        // the waiter would delete the key, and that delete could arrive before the write.
         const addedTicket = await this.#queue.add({ key, value, ttlMs }, this.#obsoleteKeys, { signal })
         this.#obsoleteKeys = []
         this.#ticket = new OwnTicket(this.#queue, { key, ttlMs, sentAt, ...addedTicket })

@@ -1,9 +1,9 @@
 // Computes a mirror's `age`, an upper bound on how old its state is.
 //
-// A watch stream proves nothing about time: its node may lag or be cut off, and its bytes may have waited
-// anywhere. A linearizable read does. If a read that began at time T returns revision R, then R includes
-// every write that was acknowledged before T. So a mirror that has reached R was current at T. Such a read is
-// a confirmation.
+// The watch stream cannot show that the mirror is current, because its node may lag or be cut off, and its
+// events may be delayed on the way. So the mirror also makes linearizable reads. If a read that began at time
+// T returns revision R, then R includes every write that was acknowledged before T. A mirror that has reached
+// R was therefore current at T. This file calls such a read a confirmation.
 
 /**
  * A point in time, by the monotonic clock and by the wall clock. Both are needed, because the monotonic clock
@@ -43,12 +43,12 @@ export class Age {
   }
 
   /**
-   * Records a linearizable read. The read lowers the mirror's age once the mirror has reached the read's
-   * revision (`recordRevision`).
+   * Records a linearizable read of the cluster's revision. The mirror's age drops only later, when
+   * `recordRevision` reports that the mirror has reached that revision.
    */
   add(confirmation: Confirmation): void {
-    // If the list is full, replaces its newest item, because a lagging mirror reaches the revisions of the
-    // oldest items first.
+    // Appends the read. If the list is full, the read replaces the newest item instead. The oldest items are
+    // kept, because a lagging mirror will reach their revisions first.
     this.#pendingConfirmations.splice(maxPendingConfirmations - 1, 1, confirmation)
   }
 
@@ -64,8 +64,8 @@ export class Age {
   }
 
   /**
-   * Forgets the reads whose revision the mirror has not reached, because those revisions may belong to
-   * another cluster.
+   * Forgets the reads whose revision the mirror has not reached. Call it before a reload, because the cluster
+   * may have been replaced, and its revisions would then mean other states.
    */
   clearPending(): void {
     this.#pendingConfirmations = []

@@ -41,7 +41,7 @@ export class Contents<Value> {
   #stagedBytes = 0
   #isLoading = true
 
-  /** Only `commit` changes `values`. */
+  /** `values` is the map that the application reads through the mirror. Only `commit` changes it. */
   constructor(values: Map<string, Value>, decode: Decode<Value>, maxBytes: number) {
     this.#values = values
     this.#decode = decode
@@ -85,7 +85,8 @@ export class Contents<Value> {
 
   stageRemoval(key: string, type: 'delete' | 'expire'): void {
     this.#stageChange(key, { type, bytes: 0 })
-    // The mirror never showed this key, so it drops the pending change and reports no deletion.
+    // If the key is not visible in the mirror, there is nothing to remove. So its staged change is dropped,
+    // and subscribers hear of no deletion.
     if (!this.#rows.has(key)) this.#stagedChanges.delete(key)
   }
 
@@ -141,7 +142,10 @@ export class Contents<Value> {
   }
 }
 
-/** Compares the bytes too, because another cluster may have used the same revision. */
+/**
+ * Whether two entries are the same version of a key. Equal revisions are not enough, because a cluster that
+ * replaces a lost one may use the same revision for another value.
+ */
 function isSameEntry(one: Entry, other: Entry): boolean {
   return (
     one.revision === other.revision &&

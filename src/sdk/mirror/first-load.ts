@@ -8,15 +8,15 @@ import type { Reporter } from '../recovery.ts'
 import { withResolvers } from '../runtime.ts'
 
 /**
- * A load counts as stalled after this time plus the client's timeout. That is enough for two silent streams
- * to time out.
+ * A load counts as stalled if it makes no progress for this time plus the client's timeout. A watch gives up
+ * a silent stream after 12 s, so this leaves time to try two nodes.
  */
 const stallMs = 25_000
 
 const checkIntervalMs = 250
 /**
- * If a timer fires more than this many milliseconds late, the process counts as too busy to have read its
- * responses in time.
+ * The process counts as busy if a timer fires more than this many milliseconds late. A busy process may get
+ * timeouts only because it has not read its responses in time.
  */
 const busyThresholdMs = 100
 
@@ -36,14 +36,14 @@ export class FirstLoad {
   readonly #waitMs: number
   #timer: ReturnType<typeof setTimeout> | undefined
   /**
-   * The most keys that any attempt has loaded. Only a higher count is progress, because a proxy may cut every
-   * stream at the same point.
+   * The most keys that any attempt has loaded. Only a higher count is progress. Otherwise a proxy that cuts
+   * every stream at the same point would keep the load retrying for ever.
    */
   #maxLoadedKeys = 0
   #lastProgressAt = performance.now()
-  /** When the timer is due. */
+  /** When the timer for the next progress check is due, as a value of `performance.now()`. */
   #nextCheckAt = performance.now()
-  /** Whether this process was busy during the present attempt. */
+  /** Whether this process was too busy to run its timers on time during the current attempt to load. */
   #wasBusy = false
   /** The error of the latest outage since the last progress. */
   #outageError: unknown

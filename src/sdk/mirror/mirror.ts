@@ -28,20 +28,20 @@ const defaultMaxBytes = 64 * 1024 * 1024
 const confirmIntervalMs = 2000
 
 /**
- * If the mirror is behind the cluster for longer than this, the node of its stream lags or is cut off. A
- * healthy stream reports its progress at least every 5 s.
+ * If the mirror is behind the cluster for longer than this, it reopens its watch. A healthy stream reports
+ * its progress at least every 5 s, so the stream's node is probably lagging or cut off.
  */
 const maxBehindMs = 5500
 
 /**
- * The pauses before a new watch. `tooLarge` is the longest pause while the keys exceed `maxBytes`, because
- * each attempt then loads that many bytes in vain.
+ * The bounds of the pause before the mirror watches again after a failure. While the keys exceed `maxBytes`,
+ * the pause may grow to `tooLarge`, because each attempt then downloads that many bytes in vain.
  */
 const backoffMs = { min: 250, max: 4000, tooLarge: 30_000 } as const
 
 /**
- * `waitFor` reopens the watch after each of these delays, to get a `progress` event early. Only that event
- * tells the mirror the revision of a write outside its prefix.
+ * `waitFor` reopens the watch after each of these delays, because a new stream sends a `progress` event at
+ * once. If the awaited write is outside the mirror's prefix, only a `progress` event reports its revision.
  */
 const refreshDelaysMs = [100, 200, 400, 800]
 
@@ -89,7 +89,7 @@ class StoreMirror<Value> implements Mirror<Value> {
   /** Each listener is wrapped in an object, so that one function can subscribe twice. */
   readonly #subscribers = new Set<{ readonly listener: Listener<Value> }>()
   readonly #waiters = new Set<RevisionWaiter>()
-  /** -1 until the first load. */
+  /** The revision whose state the mirror shows, or -1 until the first load has finished. */
   #revision = -1
   #snapshot: ReadonlyMap<string, Value> | undefined
   #refreshWatch: RefreshWatch | undefined
@@ -286,8 +286,8 @@ class StoreMirror<Value> implements Mirror<Value> {
       const revisionBeforeRead = this.#revision
       try {
         const revision = await backend.revision(store, { signal })
-        // Ignores a revision that is lower than the mirror's revision was before the read, because it comes
-        // from another cluster.
+        // The result says nothing about the mirror's age if the mirror is reloading, or if the revision has
+        // gone backwards. A lower revision comes from a new cluster that has replaced the mirrored one.
         if (revision < revisionBeforeRead || this.#contents.isLoading) continue
         this.#reporter.resetReported()
         this.#age.add({ time, revision })

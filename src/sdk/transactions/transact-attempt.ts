@@ -23,8 +23,9 @@ import { requireSameCluster } from './same-cluster.ts'
 type Snapshot = ReadonlyMap<string, BareEntry | undefined>
 
 /**
- * Prefetches the keys that the previous attempt has read, in one request and at one revision. This shortens
- * the next attempt. A read-only attempt that needs only these keys cannot conflict.
+ * Prefetches the keys that the previous attempt has read, in one request and at one revision. The next
+ * attempt then need not read them one by one. If that attempt writes nothing and reads only these keys, it
+ * cannot have a conflict.
  */
 export async function readAtOneRevision(
   backend: Backend,
@@ -68,23 +69,25 @@ export class Attempt {
   /** The revision of each key whose read has returned. A missing key has the revision 0. */
   readonly #completedReads = new Map<string, { readonly get: GetOperation; readonly revision: number }>()
   /**
-   * The buffered writes of each key, in order. A key has several writes only if one of them is an increment.
+   * The buffered writes of each key, in order. A set or delete usually replaces the earlier writes of its
+   * key, so a key has several writes only if one of them is an increment.
    */
   readonly #writes = new Map<string, readonly PendingWrite[]>()
   #writeCount = 0
   /**
-   * The pending JSON of every set on a typed store. Overwritten sets are included, because any invalid value
-   * fails the attempt.
+   * For every set on a typed store, the promise of its validated JSON. A set is included even if a later
+   * write replaces it, because any invalid value must fail the attempt.
    */
   readonly #encodedValues: Promise<string>[] = []
   /**
-   * All writes, before any are merged, so that `finish` can check that each store handle belongs to this
-   * cluster.
+   * Every write that the function has made, including those that later writes have replaced. `finish` checks
+   * that none of them uses a store handle of another cluster.
    */
   readonly #allWrites: Write[] = []
   /**
-   * The latest check that a read's store handle belongs to this cluster. The checks run one after the other,
-   * so that only the first check of another client sends a request.
+   * The latest check that a read's store handle belongs to this cluster. Each check waits for the previous
+   * one. So when several reads use the same foreign client, the first check fetches its cluster id, and the
+   * others use the cached result.
    */
   #clusterCheck: Promise<unknown> | undefined
   #readsInFlight = 0
@@ -103,22 +106,24 @@ export class Attempt {
   }
 
   /**
-   * The error for a function that has returned without awaiting its calls. Undefined until that is detected.
+   * The error that says that the transaction's function has returned without awaiting all its calls.
+   * Undefined if no such call was detected.
    */
   get misuse(): TrivetError | undefined {
     return this.#missingAwaitError
   }
 
   /**
-   * Guesses which key has caused a conflict, because a failed commit does not name the key. Transactions on
-   * the same keys make the same guess, so they queue behind each other.
+   * Guesses which key has caused a conflict, because a failed commit does not name the key. The retry waits
+   * in the client's queue for that key. The guess is deterministic, so transactions on the same keys use the
+   * same queue.
    */
   get contendedKey(): string {
     const readKeyIds = [...this.#completedReads.keys()].sort()
     return readKeyIds.find((id) => this.#writes.has(id)) ?? readKeyIds[0] ?? ''
   }
 
-  /** Counts a read as in flight until it settles. */
+  /** Counts a read as in flight until it settles, so that `finish` can detect a read that was not awaited. */
   track<Result>(read: Promise<Result>): Promise<Result> {
     this.#readsInFlight += 1
     return read.finally(() => {
@@ -153,7 +158,8 @@ export class Attempt {
     checkCount(newWriteCount, 'write', operationLimits.operations)
     const text = encode?.()
     if (text !== undefined) {
-      // `finish` reports the rejection. Until then it must not count as unhandled.
+      // If the value is invalid, `finish` reports that later. The empty handler keeps the runtime from
+      // reporting an unhandled rejection before then.
       text.catch(() => {})
       this.#encodedValues.push(text)
     }
@@ -162,7 +168,10 @@ export class Attempt {
     this.#writes.set(id, [...kept, { write: last, text }])
   }
 
-  /** Rejects if a value is invalid, or if the function has not awaited its calls. */
+  /**
+   * Call it when the transaction's function has returned. Rejects if a written value is invalid, or if the
+   * function has not awaited its calls.
+   */
   async finish(): Promise<void> {
     this.#isOpen = false
     if (this.#readsInFlight > 0) throw this.#recordMissingAwait()
@@ -259,7 +268,8 @@ function mergeWrites(
       kept: keptWrites,
       last: { ...previousWrite, op: 'set', value: later.value, contentType: later.contentType },
     }
-  // An increment with a lease moves the key to that lease.
+  // Two increments become one with the sum of their deltas. An increment with a lease stays separate, because
+  // it also moves the key to that lease.
   if (later.op === 'increment' && previousWrite?.op === 'increment' && later.lease === undefined) {
     const delta = previousWrite.delta + later.delta
     if (isInt64(delta)) return { kept: keptWrites, last: { ...previousWrite, delta } }

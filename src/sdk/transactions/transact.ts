@@ -159,12 +159,14 @@ function execute<Result>(
     } catch (error) {
       currentAttempt.discardWrites()
       signal.throwIfAborted()
-      // Defers the function's error, because inconsistent reads may have caused it. The caller gets the error
-      // only if the commit shows that the reads were consistent.
+      // The error is not thrown yet, because the function may have failed only by reading keys from different
+      // revisions. A commit without writes checks the reads. If they were consistent, the caller gets the
+      // error, and otherwise the function runs again.
       functionOutcome = { error }
     }
-    // Fails without a retry if the function has not awaited a call. A retry would find its reads prefetched,
-    // and might then commit only half of the writes.
+    // A function that has not awaited its calls fails without a retry. In a retry its reads would be
+    // prefetched and finish sooner. The mistake could then go unnoticed, and only some of the writes would be
+    // committed.
     if (
       'error' in functionOutcome &&
       currentAttempt.misuse !== undefined &&
@@ -193,7 +195,8 @@ function storeAndKeyOf(store: AnyStore, key: string): [store: StoreName, key: st
 }
 
 /**
- * The values that an attempt has read through one schema. `last` has the latest read of each key, by `keyId`.
+ * The values that an attempt has read through one schema. A typed set compares its value with the latest read
+ * of the key, in order to write only the changed fields. The map's keys are `keyId`s.
  */
 type TypedReads = { readonly rewriter: Rewriter<unknown>; readonly last: Map<string, Part | undefined> }
 
@@ -259,6 +262,7 @@ function transactionOf(attempt: Attempt): Transaction {
       throw new TrivetError('invalid-request', message, { field: 'store' })
     },
   } satisfies Record<keyof Transaction, (store: AnyStore, key: never, ...more: never[]) => unknown>
-  // The compiler cannot match one implementation with overloads whose results differ.
+  // The cast is needed because the compiler cannot check one implementation against overloads with different
+  // result types.
   return methods as Transaction
 }

@@ -36,7 +36,7 @@ export class TransactionBuilder<
   readonly #onSuccess: Then
   readonly #onFailure: Else
 
-  /** `backend` throws when the client is closed. */
+  /** `backend` returns the client's backend, and throws if the client is closed. */
   constructor(
     backend: () => Backend,
     parts: {
@@ -110,8 +110,8 @@ export class TransactionBuilder<
     }
     const backend = this.#backend()
     const clusterCheck = requireSameCluster(backend, Object.values(transaction).flat(), options)
-    // Avoids an `await` where possible, because a new watch must learn of this write synchronously in order
-    // to report it.
+    // Awaits only if there is a check to wait for. A watch that was created just before this call must report
+    // this write, and learns of it only if the write begins synchronously (`Subscription.trackWrite`).
     if (clusterCheck !== undefined) await clusterCheck
     const outcome = await backend.transact(transaction, options)
     for (const result of outcome.results) if (result.op === 'get' && result.entry) withReaders(result.entry)

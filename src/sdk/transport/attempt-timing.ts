@@ -1,5 +1,5 @@
-// Divides the timeout of a call among its attempts. Decides when an attempt counts as late, and when the
-// client gives it up.
+// Divides the timeout of a call among its attempts. Decides when the client gives an attempt up, and when the
+// attempt counts as late. A late attempt stays open while the client begins another one.
 
 import type { ApiRequest, AttemptPlan, Call } from './call.ts'
 import type { Endpoints } from './endpoints.ts'
@@ -37,12 +37,14 @@ export function planAttempt(timing: Timing, call: Call, endpoint: string, start:
     const giveUpAt = lateMs === undefined ? attemptTimeoutAt : call.deadline
     return { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy: noDeadline }
   }
-  // The attempt stays open a little longer than its timeout, because a refusal from the node may still be on
-  // its way. Meanwhile the client asks the next endpoint.
+  // A refusal proves that the write had no effect, and the node's refusal may still be on its way at the
+  // attempt's timeout. So the attempt stays open for a grace period after that timeout. Meanwhile the client
+  // may already ask the next endpoint.
   const graceMs = Math.max(timing.roundTrips.defaultMs, timing.roundTrips.reserveMs(endpoint, call.deadline))
   const giveUpAt = lateMs === undefined ? Math.min(call.deadline, attemptTimeoutAt + graceMs) : call.deadline
-  // The node always gets a finite deadline for refusing this write. Otherwise it could keep the write waiting
-  // until the latest deadline of any write in the batch.
+  // Tells the node by when it must refuse this write. The deadline is always finite, because the write may be
+  // sent in a batch. The node would otherwise wait until the latest timeout in that batch, when this write
+  // has already given up.
   const refuseBy = refusalDeadline(timing, call, endpoint, { start, giveUpAt }) ?? (start + giveUpAt) / 2
   const mayOverlapWithRetry = call.request.effect === 'once'
   return {
@@ -57,7 +59,7 @@ export function planAttempt(timing: Timing, call: Call, endpoint: string, start:
 
 /**
  * The time by which the node must send a refusal of a write, so that the refusal arrives before the client
- * gives up. Undefined if that time is too close for the node to try the write.
+ * gives up. Undefined if that would leave the node too little time to try the write.
  */
 export function refusalDeadline(
   timing: Timing,
@@ -82,16 +84,18 @@ function timeShareOf(
   const { effect, hedgeMs } = request
   const remainingMs = Math.max(1, deadline - start)
   const isOnlyEndpoint = timing.endpoints.all.length === 1
-  // These requests get all the remaining time, so that no retry runs concurrently. Two concurrent runs of an
-  // idempotent request would each report only a part of the work.
+  // These requests get all the remaining time, so that no retry runs while they are in flight. An `unguarded`
+  // request could otherwise take effect twice. Two concurrent runs of an `idempotent` request, such as a
+  // revert, would share the work, and each would report only its part.
   if (effect === 'unguarded' || (isOnlyEndpoint && effect === 'idempotent'))
     return { timeoutMs: remainingMs, lateMs: undefined }
-  // A request that may be retried gets at most half of the remaining time, so that other nodes can still be
-  // asked. A write to the leader has an even shorter limit, because a leader that hangs or is cut off is soon
-  // replaced.
+  // An attempt that may be retried gets at most half of the remaining time, so that other nodes can still be
+  // asked. It gets at least 250 ms if that much remains. A write to the leader has a shorter limit, because a
+  // leader that hangs or is cut off is soon replaced.
   const maxMs = maxAttemptMs(timing, request, endpoint) ?? remainingMs
   const timeShareMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, maxMs)))
-  // The only endpoint may be a single slow node, so the first attempt there gets all the remaining time.
+  // If the client has only one endpoint, the first attempt gets all the remaining time. The endpoint may be a
+  // single slow node, and then there is no other node to ask.
   const timeoutMs = isOnlyEndpoint && !lateAttempts?.size ? remainingMs : timeShareMs
   const lateMs =
     isOnlyEndpoint || hedgeMs !== undefined ? Math.min(timeShareMs, hedgeMs ?? remainingMs) : undefined
@@ -110,8 +114,8 @@ function maxAttemptMs(timing: Timing, request: ApiRequest, endpoint: string): nu
 }
 
 /**
- * Whether the client should wait for the node to refuse this write. A refusal proves that the write had no
- * effect, unless an earlier attempt may have succeeded.
+ * Whether a refusal from the node would prove that this write had no effect. The client then makes sure that
+ * the refusal can arrive in time. A refusal proves nothing if an earlier attempt may have taken effect.
  */
 export function mustAwaitRefusal({ request, ambiguity }: Call): boolean {
   return request.effect !== 'none' && ambiguity === undefined

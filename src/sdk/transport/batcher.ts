@@ -14,25 +14,30 @@ import type { Effect, HttpResponse } from './retry-rules.ts'
 import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
 
 /**
- * An operation with more bytes than this is sent alone, because packing it into a batch would only copy it.
+ * An operation with more bytes than this is sent in its own request. A batch would save little for such an
+ * operation, and would need a copy of its value.
  */
 const maxBatchedOperationBytes = 64 * 1024
 
-/** The most bytes in one batch. The server would accept far more. */
+/** The most bytes in one batch request. This is far below the server's limit for a request body. */
 const maxBatchBytes = 1024 * 1024
 
-/** A second concurrent request is worth its cost once this many operations are waiting. */
+/**
+ * While one batch request is in flight, a second one is sent only if this many operations are waiting, or a
+ * full batch of bytes. Fewer operations are not worth the overhead of a request.
+ */
 const minOperationsForParallelRequest = 256
 
 /**
- * The most requests of one queue that may be in flight. With two, the client, the network and the node work
- * in parallel. Four are slower.
+ * The most batch requests of one queue that may be in flight. With two, the client, the network and the node
+ * work in parallel. A limit of four gives less throughput.
  */
 const maxRequestsInFlight = 2
 
 /**
- * A request that hangs delays the operations behind it for at most this long. Later writes of the same keys
- * still wait for it.
+ * The longest time that operations wait in the queue while earlier batch requests are in flight. After that
+ * they are sent anyway, because one of those requests may hang. A write still waits for the earlier writes of
+ * its own key.
  */
 const maxQueueWaitMs = 20
 
@@ -120,8 +125,9 @@ export class Batcher {
   }
 
   /**
-   * Sends the waiting operations, in as many requests as may be in flight. With `overdue`, one request is
-   * sent even beyond that limit, because an earlier request hangs or the queue is full.
+   * Sends the waiting operations, in as many requests as may be in flight. With `mustSendNow`, one request is
+   * sent even beyond that limit. Callers pass it when the operations have waited too long, or the queue is
+   * full.
    */
   #sendNext(queue: BatchQueue, overdue: boolean): void {
     queue.starting = false
@@ -163,7 +169,8 @@ export class Batcher {
         batchOf(sendableAttempts),
         new SharedRequest(sendableAttempts, first.credential),
       )
-      // If the batch is too large, sends its only operation as a plain request, whose size limit may be
+      // A single operation was sent as a batch, because a proxy might refuse its key in a URL. If the node
+      // refuses that batch as too large, the operation is sent on its own route, whose size limit may be
       // higher.
       if (singleRequest !== undefined && response.status === 413)
         return await this.#sendAlone(first, singleRequest)
@@ -201,18 +208,22 @@ export class Batcher {
   }
 }
 
-/** Whether the call may share a batch with other calls. A write must already have its `writeId`. */
+/**
+ * Whether the call may be sent in a batch with other calls. For a write, call it only after the write has got
+ * its `writeId`.
+ */
 export function canShareRequest({ request, writeId }: Call): boolean {
   if (request.operation === undefined || bytesOf(request) > maxBatchedOperationBytes) return false
-  // A write with an idempotency key of its own cannot share a request, because the key is a header of the
-  // request.
+  // Only writes with a session's sequence number can be batched. An idempotency key is sent as an HTTP
+  // header, so it would apply to the whole batch.
   if (request.effect === 'once' && writeId?.numbered === undefined) return false
   return request.query === undefined || request.query.startsWith('?maxStale=')
 }
 
 /**
- * Selects the attempts that may be sent in one request. Leaves out each write that could overtake an earlier
- * write of its key. Such a write goes back to waiting.
+ * Selects the attempts that may be sent now in one batch. A write is left out if an earlier write of its key
+ * is unfinished and not in this batch, because it could overtake that write. Its call then waits for the
+ * earlier write.
  */
 function selectSendable(attempts: readonly PendingOperation[]): readonly PendingOperation[] {
   const batch: PendingOperation[] = []
@@ -243,9 +254,9 @@ function deliverResponses(attempts: readonly PendingOperation[], responses: read
 }
 
 /**
- * Finds the refused writes of a batch that must not be retried, because a later write of the same key may
- * have succeeded. A retry would reverse their order. This happens with nodes up to 0.4.0, which continue a
- * batch after a refusal.
+ * Finds the writes of a batch that a later write of the same key may have overtaken. Nodes up to 0.4.0
+ * continue a batch after refusing one write, so the later write may have succeeded. The refused write must
+ * then not be retried, because it would be applied after the later write.
  */
 function overtakenPlaces(
   attempts: readonly PendingOperation[],
@@ -303,8 +314,9 @@ function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperati
   let bytes = 0
   for (const { call } of queue.waiting) {
     const size = bytesOf(call.request)
-    // A write joins the batch of the previous write of its key, even beyond the planned batch size. In a
-    // second request it would have to wait for this batch.
+    // A write that follows an unfinished write of its key is added even beyond the planned batch size. In the
+    // same batch the node keeps their order. In a second request the write would have to wait for this
+    // batch's response.
     const maxOperations = hasEarlierWrite(call) ? operationLimits.operations : plannedBatchSize
     if (count >= maxOperations || (count > 0 && bytes + size > maxBatchBytes)) break
     count += 1
@@ -357,8 +369,8 @@ function headerObject([name, value]: readonly [name: string, value: string]): Re
 }
 
 /**
- * Whether the status means that the node refused the batch for its contents. Then no operation has run, so
- * each can be sent again.
+ * Whether the status means that the node has refused a whole batch request because of its contents. In that
+ * case none of its operations has run, so each can be sent again.
  */
 function isBatchRefusal(status: number): boolean {
   return [400, 403, 404, 413, 415, 422].includes(status)

@@ -25,8 +25,8 @@ export async function* linesOf(
 ): AsyncGenerator<string, void, undefined> {
   const reader = stream.getReader()
   const decoder = new TextDecoder()
-  // The unfinished line is kept as a list, because appending to a string would copy a long line once for each
-  // chunk.
+  // The parts of a line whose end has not arrived yet. They are kept as a list, because appending to a string
+  // would copy a long line once for each chunk.
   let partialLine: string[] = []
   try {
     for (;;) {
@@ -42,8 +42,8 @@ export async function* linesOf(
       if (unfinishedPart !== '') partialLine.push(unfinishedPart)
     }
   } finally {
-    // Cancelling a failed stream rejects. That error is ignored, because the reader has already got the
-    // failure.
+    // `cancel` rejects if the stream has already failed. That rejection is ignored, because the loop above
+    // has already thrown the stream's error.
     reader.cancel().catch(() => {})
   }
 }

@@ -33,8 +33,8 @@ export function mayStillTakeEffect({ request, current, lateAttempts }: Call): bo
 }
 
 /**
- * Chooses the error that the call rejects with. It is `outcome-unknown` if an attempt may have taken effect,
- * or may still.
+ * Chooses the error that the call rejects with. If an attempt of a write may have taken effect, or still may,
+ * that is `outcome-unknown`. Otherwise it is the given error.
  */
 export function finalError(call: Call, error: unknown): unknown {
   if (error instanceof TrivetError && error.code === 'outcome-unknown') return error
@@ -51,9 +51,9 @@ export function notSentError(): TrivetError {
 }
 
 /**
- * Whether `error` explains the call's failure better than the call's last error. A refusal from a node ranks
- * highest. A failed connection ranks lowest, because one unreachable node does not explain why the other
- * nodes failed too.
+ * Whether a new error should replace the call's last error, which the caller gets if all attempts fail. A
+ * refusal from a node is the most informative, followed by a timeout. A failed connection is the least
+ * informative, because one unreachable node does not explain why the other nodes failed too.
  */
 export function isMoreInformative(
   { lastError, lastErrorEndpoint }: Call,
@@ -65,8 +65,8 @@ export function isMoreInformative(
 }
 
 /**
- * A failed connection and a timeout both have the code `deadline-exceeded`, but only the failed connection
- * has a cause.
+ * Whether the error reports a failed connection rather than a timeout. Both have the code
+ * `deadline-exceeded`, but only a failed connection has a `cause`.
  */
 function isUnreachable({ code, cause }: TrivetError): boolean {
   return code === 'deadline-exceeded' && cause !== undefined

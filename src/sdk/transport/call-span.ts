@@ -11,8 +11,9 @@ type TracedRequest =
   | { readonly operation?: never; readonly method: string; readonly path: string }
 
 /**
- * Maps a path segment to the placeholder for the name that follows it. So a span is named after the route,
- * not after one store or token.
+ * For each collection in a REST path, the placeholder that replaces the name after it. For example,
+ * `/stores/carts` becomes `/stores/{store}`. So a span is named after its route, and not after one store or
+ * token.
  */
 const routePlaceholders: Readonly<Record<string, string>> = {
   stores: '{store}',
@@ -65,8 +66,8 @@ export class CallSpan {
   }
 
   /**
-   * Records that the call shares the request of another call. The node's spans are children of that other
-   * call's span.
+   * Links this call's span to the span of another call in the same batch request. The request has only one
+   * parent span, so the node's spans appear below that other call.
    */
   linkTo(other: CallSpan): void {
     this.#span.linkTo(other.#span)

@@ -1,5 +1,6 @@
-// The state of a call, and of each attempt of the call at one endpoint. Calls and attempts share one timer,
-// and attempts have no promises. In a batch, a timer and promise for each attempt would be the largest cost.
+// The state of one SDK call, and of each attempt to send that call to an endpoint. Attempts report through
+// callbacks instead of promises, and share one timer. In a batch, a promise and a timer for each attempt
+// would cost more CPU time than anything else.
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../operations.ts'
@@ -31,7 +32,7 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
    * keys.
    */
   readonly claims?: readonly Claim[] | undefined
-  /** Tracks the earlier writes that this write must wait for. Default: the writes of its client. */
+  /** Decides which earlier writes this write must wait for. Default: the client's own order of writes. */
   readonly order?: Order | undefined
 }
 
@@ -57,16 +58,19 @@ export type Call = {
   /** Undefined if the application has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
-  /** The call's place in the client's order of writes. Undefined if the request changes no keys. */
+  /** The call's place in the client's order of writes. Undefined if the request has no `writeTargets`. */
   readonly place: Place | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
   credential: Credential
-  /** Asks the token function for a new secret. Undefined without a token function, and after its one use. */
+  /**
+   * Asks the token function for a new secret, after a node has refused the current one. A call may do that
+   * only once. Undefined afterwards, and if the client has no token function.
+   */
   renewCredential: (() => Promise<Credential>) | undefined
   /**
-   * The newest attempt, or the wait before the next attempt. Undefined while the call waits only for its late
-   * attempts.
+   * What the call is doing: its newest attempt, its wait for earlier writes of its keys, or `waiting` for a
+   * backoff or a write id. Undefined while the call waits only for its late attempts.
    */
   current: Attempt | OrderWait | 'waiting' | undefined
   /** The attempts that are overdue but still in flight. */
@@ -85,13 +89,13 @@ export type Call = {
   lastError: TrivetError | undefined
   lastErrorEndpoint: string | undefined
   /**
-   * The id by which the server recognizes a retry of this write. It changes only while no attempt is in
-   * flight.
+   * The id by which the server recognizes a retry of this write. The client replaces the id only while no
+   * attempt is in flight, because the server could otherwise apply the write under both ids.
    */
   writeId: WriteId | undefined
   /**
-   * Set if an earlier attempt may have taken effect, and says why. The call then rejects with
-   * `outcome-unknown`, unless a later response has the write's final outcome.
+   * If an earlier attempt may have taken effect, the error that says why its outcome is unknown. The call
+   * then rejects with `outcome-unknown`, unless a later response has the write's final outcome.
    */
   ambiguity: TrivetError | undefined
 }
@@ -102,8 +106,8 @@ export function hasEarlierWrite({ place }: Call): boolean {
 }
 
 /**
- * The call that occupies this place in the client's order of writes. Undefined before the call is made, and
- * after it has ended.
+ * Returns the call that has this place in the client's order of writes. Undefined if the place is only
+ * reserved so far, or if the call has ended.
  */
 export function callAt(place: Place | undefined): Call | undefined {
   return place?.carrier as Call | undefined
@@ -120,8 +124,8 @@ export function attemptAhead({ place }: Call): Attempt | undefined {
 /** The result of one attempt. `sent` is true if any byte of the request may have been sent. */
 export type AttemptResult =
   /**
-   * `isOvertaken` is true if the node gave this write a retryable refusal, but accepted a later write of its
-   * key in the same batch.
+   * The node has responded. `isOvertaken` is true if the node gave this write a retryable refusal, but may
+   * have accepted a later write of its key in the same batch. A retry would then reverse their order.
    */
   | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertaken: boolean }
   /** The attempt was not sent, because an earlier write of the key is in another request. */
@@ -155,8 +159,8 @@ export type AttemptPlan = {
    */
   readonly giveUpAt: number
   /**
-   * The time by which the node must send a refusal, so that it arrives before `giveUpAt`. Infinite if a late
-   * refusal does no harm.
+   * The time by which the node must send a refusal, so that the refusal arrives before `giveUpAt`. Infinite
+   * if the client does not need the refusal to know the outcome, as for a read.
    */
   readonly refuseBy: number
 }
@@ -167,7 +171,7 @@ export class Attempt implements TimeoutHandler {
   readonly endpoint: string
   readonly credential: Credential
   readonly start: number
-  /** When the response should have begun. */
+  /** The time by which the response's headers should arrive, as a value of `performance.now()`. */
   readonly headersDeadline: number
   readonly refuseBy: number
   timerIndex = -1
@@ -210,8 +214,9 @@ export class Attempt implements TimeoutHandler {
   }
 
   /**
-   * Attaches the attempt to the HTTP request that carries it. If an earlier request has already carried the
-   * attempt, the new request inherits whether that request was sent and answered.
+   * Attaches the attempt to the HTTP request that carries it. An attempt can get a second request, as when a
+   * refused batch is split. The new request then takes over whether the earlier request was sent, and whether
+   * its response had begun.
    */
   join(request: SharedRequest): void {
     if (this.#request !== undefined) request.inheritProgress(this.#request)
@@ -229,15 +234,16 @@ export class Attempt implements TimeoutHandler {
   failed(cause: unknown): void {
     if (this.#hasEnded) return
     this.#end({ type: 'failed', cause, sent: this.#sent })
-    // Aborts the HTTP request unless other calls still wait for it, because its response may be a stream that
-    // nobody will read.
+    // Tells the HTTP request that this attempt no longer waits for it. If no other attempt waits either, the
+    // request is aborted, because its response may be a stream that nobody would read.
     this.#request?.leave()
   }
 
   onTimeout(): void {
     const now = performance.now()
     const hasResponseBegun = this.#request?.hasResponseBegun === true
-    // A response that began in time may continue until the deadline.
+    // Once the response has begun, the attempt's own timeout no longer applies. The rest of the response may
+    // take until the deadline of the call.
     const end = hasResponseBegun ? this.call.deadline : this.#giveUpAt
     if (now >= end || !(hasResponseBegun || this.#mayBecomeLate)) {
       this.#giveUp('timeout')

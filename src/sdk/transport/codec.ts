@@ -1,7 +1,8 @@
 // Encodes and decodes MessagePack as the server uses it: plain data, values as bytes, and 64-bit integers.
 //
-// The library msgpackr only decodes. Its encoder needs a copy of each operation of a batch, which makes a
-// call a sixth more expensive, and it adds 4 KB to a browser bundle.
+// The library msgpackr decodes, but this file has its own encoder. The library's encoder would need a copy of
+// each operation of a batch, which makes a call a sixth more expensive. It would also add 4 KB to a browser
+// bundle.
 
 import { Unpackr } from 'msgpackr/unpack'
 import { isInstance } from '../runtime.ts'
@@ -23,8 +24,8 @@ export function pack(data: unknown): Bytes {
 }
 
 /**
- * Encodes the body of a batch. `seqs` has the number of each write in its session. `size` estimates the
- * body's bytes.
+ * Encodes the body of a batch request. `sequenceNumbers` has each write's number in its session, and
+ * undefined for a read. `estimatedBytes` is the initial size of the buffer.
  */
 export function packBatch(
   operations: readonly object[],
@@ -40,9 +41,9 @@ export function packBatch(
 }
 
 /**
- * The type bytes of a MessagePack string, binary, list or map. A size below `inlineLimit` is added to the
- * byte `inline`. A larger size is written after the byte for an 8-bit, 16-bit or 32-bit size. Lists and maps
- * have no 8-bit form.
+ * The MessagePack type bytes for one type that has a size, such as a string or a list. A size below
+ * `inlineLimit` is added to the type byte `inline`. A larger size follows the type byte `u8`, `u16` or
+ * `u16 + 1`, in 8, 16 or 32 bits. Lists and maps have no 8-bit form.
  */
 type SizedType = {
   readonly inline: number
@@ -130,8 +131,8 @@ class Writer {
     const bytes = this.#reserveBytes(text.length)
     let at = this.#offset
     let combinedCharCodeBits = 0
-    // Copies the characters in a loop, because most texts are short and ASCII, and `TextEncoder` is slower
-    // for those.
+    // Assumes that the text is ASCII, and copies it in a loop, which is faster than `TextEncoder` for short
+    // texts. If a character turns out not to be ASCII, the text is written again as UTF-8 below.
     for (let index = 0; index < text.length; index++) {
       const code = text.charCodeAt(index)
       combinedCharCodeBits |= code
@@ -162,7 +163,8 @@ class Writer {
 
   #reserveBytes(length: number): Bytes {
     if (this.#offset + length > this.#bytes.length) {
-      // The extra 512 bytes are for the fields that follow a large value.
+      // The new buffer has 512 bytes to spare, so that the small fields after a large value do not make it
+      // grow again.
       const largerBuffer = new Uint8Array(2 * this.#offset + length + 512)
       largerBuffer.set(this.written)
       this.#bytes = largerBuffer

@@ -18,8 +18,8 @@ const decompressionFormats = new Map([
 export class UnknownCodingError extends Error {}
 
 /**
- * Throws `UnknownCodingError` if `fetch` may have left the body encoded. A browser decodes every coding that
- * it has asked for.
+ * Throws `UnknownCodingError` if the response has a `Content-Encoding` that `fetch` may not have decoded.
+ * Browsers need no check, because they choose `Accept-Encoding` themselves and decode every coding in it.
  */
 export function checkDecodedByFetch(headers: ResponseHeaders): void {
   const coding = codingOf(headers)
@@ -31,7 +31,8 @@ export function checkDecodedByFetch(headers: ResponseHeaders): void {
 export function decodedResponse<Buffered extends BufferedResponse>(
   response: Buffered,
 ): Buffered | Promise<Buffered> {
-  // An empty body needs no decoding, although the response to a HEAD names the coding that a GET would have.
+  // An empty body is not decoded, even with a `Content-Encoding` header. The response to a HEAD request has
+  // that header without a body.
   if (response.body.length === 0 || codingOf(response.headers) === undefined) return response
   return decodeBuffered(response)
 }

@@ -17,8 +17,8 @@ import { abortable } from './sleep.ts'
 export type TokenSource = string | TokenFunction
 
 /**
- * One secret, with the session that belongs to it. Equal secrets usually share this object, and different
- * secrets never do.
+ * A secret, with the source of ids (usually a session) for the writes that use this secret. Calls with the
+ * same secret usually share this object, and calls with different secrets never do.
  */
 export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIds }
 
@@ -30,8 +30,8 @@ const maxSecrets = 4096
 
 export class Credentials {
   /**
-   * The credential of all calls, if the client has a fixed secret. With a token function this credential is
-   * empty, and each call must use `current()`.
+   * The credential of all calls, if the client was given its secret as a string. If the client has a token
+   * function, this credential has no secret, and each call must get its own from `current()`.
    */
   readonly fixed: Credential
   readonly #secretSource: Secrets | undefined
@@ -51,7 +51,8 @@ export class Credentials {
   }
 
   /**
-   * Forgets a secret that the cluster has refused. Returns true if asking for a new secret at once may help.
+   * Forgets a secret that the cluster has refused. Returns true if the secret was cached, in which case the
+   * token function may have a newer one.
    */
   recordRefusal({ secret }: Credential): boolean {
     return this.#secretSource?.recordRefusal(secret) === true
@@ -70,8 +71,9 @@ export class Credentials {
   }
 
   /**
-   * Returns a function that asks once more for the current caller's credential. The token function then runs
-   * in this caller's async context, wherever the returned function is called.
+   * Returns a function that asks the token function again, for use after a node has refused the secret. The
+   * token function may depend on the caller's async context, which is gone by then. So the promise callback
+   * that calls it is registered now, in that context.
    */
   prepareRenewal(wait: Wait): () => Promise<Credential> {
     const { promise, resolve } = withResolvers<void>()

@@ -20,7 +20,10 @@ export class Discovery {
   #timer: ReturnType<typeof setTimeout> | undefined
   #isRefreshing = false
   #refreshedAt = Number.NEGATIVE_INFINITY
-  /** The revision of the description that the current members came from. Older descriptions are ignored. */
+  /**
+   * The revision of the cluster description from which the current list of members came. A description with a
+   * lower revision is ignored.
+   */
   #revision = 0
   #isStopped = false
 
@@ -30,8 +33,8 @@ export class Discovery {
 
   /** Called for each request of the client. The first call starts the regular refresh. */
   onRequest(): void {
-    // In Cloudflare Workers a timer does not outlive its request, so the client's calls trigger the refresh
-    // there.
+    // Usually a timer triggers the later refreshes. Cloudflare Workers have no such timer, because a timer
+    // ends with the incoming request. There the client's calls trigger every refresh.
     if (this.#timer === undefined && this.#deps.now() - this.#refreshedAt >= refreshIntervalMs)
       void this.#refresh()
   }
@@ -51,8 +54,9 @@ export class Discovery {
 
   async #refresh(): Promise<void> {
     if (this.#isRefreshing || this.#isStopped) return
-    // In Cloudflare Workers the flag stays false. The Worker's request may end before the response arrives,
-    // and the flag would then stay set for ever.
+    // `#isRefreshing` prevents concurrent refreshes, except in Cloudflare Workers. There the incoming request
+    // may end before the response arrives. The flag would then never be reset, and would block all later
+    // refreshes.
     this.#isRefreshing = !hasIsolatedRequests
     this.#refreshedAt = this.#deps.now()
     this.#refreshIn(refreshIntervalMs)

@@ -23,8 +23,9 @@ export type Dispatcher = {
 }
 
 /**
- * Returns true if an earlier write of the call's keys has not ended yet. In that case this function has added
- * the call to that write's batch, or has made the call wait. Throws the signal's reason.
+ * Handles a write that must not be sent yet, because an earlier write of its keys has not ended. The call
+ * joins that write's batch if possible, and otherwise waits. Returns false, and does nothing, if there is no
+ * earlier write. Throws the signal's reason.
  */
 export function waitsForEarlierWrites(dispatcher: Dispatcher, call: Call, now: number): boolean {
   const { place } = call
@@ -75,15 +76,19 @@ export function waitUntilFirst(dispatcher: Dispatcher, call: Call, place: Place)
 }
 
 /**
- * Whether a write that has waited should fail without being sent. An attempt this close to the deadline would
- * only make its outcome unknown.
+ * Whether a write that has waited is now too close to its deadline to be sent. Its response would probably
+ * come too late, and the caller would get `outcome-unknown`. If the write is not sent, the caller knows that
+ * it had no effect.
  */
 function isNearDeadline(dispatcher: Dispatcher, call: Call, now: number, endpoint?: string): boolean {
   if (now + dispatcher.timeoutMs / 10 > call.deadline) return true
   return endpoint !== undefined && dispatcher.wouldMissRefusal(call, endpoint, now)
 }
 
-/** Adds the later writes of the key, which wait for this call, to the batch of this call's new attempt. */
+/**
+ * Adds the writes that wait for this call, because they have the same key, to the batch of this call's new
+ * attempt.
+ */
 export function batchFollowers(dispatcher: Dispatcher, call: Call, start: number): void {
   let nextCall = callAt(call.place?.follower)
   while (nextCall?.current instanceof OrderWait && joinBatchAhead(dispatcher, nextCall, start))
@@ -92,8 +97,9 @@ export function batchFollowers(dispatcher: Dispatcher, call: Call, start: number
 }
 
 /**
- * Frees the sequence number of a waiting write. A session has a limited number of them, and the earlier
- * writes may need one.
+ * Gives back the sequence number of a write that must wait and has not been attempted yet. A session has a
+ * limited number of them. If waiting writes kept them all, the earlier writes that they wait for could get
+ * none.
  */
 function releaseUnusedSequenceNumber(call: Call): void {
   if (call.failuresByEndpoint !== undefined || call.writeId?.numbered === undefined) return

@@ -8,8 +8,8 @@ import { LeaderTrial } from './leader-trial.ts'
 import { NearestNodes } from './nearest.ts'
 
 /**
- * How long an endpoint is tried last after it has refused a request, has not responded, or has announced that
- * it stops.
+ * How long the client asks an endpoint only after all the others. The penalty begins when the endpoint
+ * refuses a request, fails to respond, or announces that it is stopping.
  */
 const penaltyMs = 5000
 
@@ -38,8 +38,8 @@ export function parseEndpoints(addresses: readonly string[]): readonly string[] 
 }
 
 /**
- * The URL of a path at an endpoint that `parseEndpoints` has returned. Throws when the path does not begin
- * with a slash, because it would then extend the host name, and the token would go to another host.
+ * Joins an endpoint from `parseEndpoints` and a path to a URL. Throws if the path does not begin with a
+ * slash. Such a path would become part of the host name, and the token would be sent to another host.
  */
 export function urlAt(endpoint: string, path: string): string {
   if (!path.startsWith('/')) throw new Error(`A path must begin with a slash; it is ${JSON.stringify(path)}`)
@@ -71,8 +71,8 @@ function parseEndpoint(address: string): string {
  */
 export class Endpoints {
   /**
-   * The endpoints that the client was given. Discovery never removes them, because a DNS name may point to
-   * the current members.
+   * The endpoints that the application has passed to `connect`. Discovery never removes them, because one may
+   * be a DNS name or a load balancer that always leads to current members.
    */
   readonly #givenAddresses: readonly string[]
   #addresses: readonly string[]
@@ -106,8 +106,8 @@ export class Endpoints {
   }
 
   /**
-   * The best endpoint for this kind of request. Undefined if any endpoint has failed recently; the caller
-   * must then use `ordered`.
+   * Returns the best endpoint for this kind of request, without sorting all endpoints. This shortcut returns
+   * undefined while any endpoint has a penalty for a recent failure. The caller must then use `ordered`.
    */
   preferred(now: number, kind: RequestKind): string | undefined {
     if (this.#penaltyEndByAddress.size > 0) {
@@ -125,8 +125,8 @@ export class Endpoints {
   }
 
   /**
-   * True while the client compares the read latency of the leader with that of the current endpoint.
-   * Otherwise `recordLatency` has no effect.
+   * True while the client compares the read latency of the leader with that of the current endpoint. At other
+   * times callers need not measure, because `recordLatency` ignores the result.
    */
   get measuresLatency(): boolean {
     return this.#leaderTrial.isRunning
@@ -209,7 +209,7 @@ export class Endpoints {
         if (!this.#addresses.includes(address)) mapByAddress.delete(address)
     }
     this.#findLeaderAddress()
-    // The current endpoint stays current, to keep its connection.
+    // Finds the current endpoint's index in the new list, so that the client keeps using its open connection.
     this.#currentIndex = Math.max(
       0,
       currentAddress === undefined ? 0 : this.#addresses.indexOf(currentAddress),

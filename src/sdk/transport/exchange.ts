@@ -8,8 +8,8 @@ import { checkDecodedByFetch } from './content-coding.ts'
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>
 
 /**
- * A cheap `AbortSignal` with one listener. The real `signal` is created only when it is read, because
- * creating one is costly in Node.
+ * A lightweight substitute for an `AbortSignal`, with at most one listener. A real signal is costly to create
+ * in Node, so an implementation may create it only when `signal` is read.
  */
 export type Cancellation = {
   readonly aborted: boolean
@@ -47,15 +47,18 @@ export type ExchangeResponse = {
   readonly body: Uint8Array<ArrayBuffer>
 }
 
-/** Trivet never responds with a redirect, and a browser's cookies and cache must not affect a read. */
+/**
+ * The `fetch` options of every request. Redirects are not followed, because Trivet never sends one. A
+ * browser's cookies and cache are turned off, because they must not affect a read.
+ */
 export const fetchDefaults = { redirect: 'manual', credentials: 'omit', cache: 'no-store' } as const
 
 export const userAgent = 'trivet-sdk'
 
 /**
- * The headers of every request. `User-Agent` is set because a firewall may require it, and `Accept-Encoding`
- * keeps proxies from compressing. In a browser none are set, because a node's CORS preflight would refuse
- * them.
+ * The headers that the SDK adds to every request. `User-Agent` is set because a firewall may require it, and
+ * `Accept-Encoding` keeps proxies from compressing. A browser gets neither header, because a node's response
+ * to the CORS preflight does not allow them.
  */
 export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   ? {}
@@ -73,8 +76,8 @@ export function exchangeBy(fetch: Fetch): Exchange {
 }
 
 /**
- * Joins the chunks of a body. Always copies, because the chunks are views of the socket's much larger
- * buffers.
+ * Joins the chunks of a body into a new buffer. Even a single chunk is copied, because it is a view that
+ * would keep the socket's much larger buffer in memory.
  */
 export function concatenated(chunks: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(chunks.reduce((length, chunk) => length + chunk.length, 0))

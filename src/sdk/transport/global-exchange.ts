@@ -1,8 +1,8 @@
-// Sends requests like the global `fetch`, but more cheaply where that skips nothing that the application has
-// set up.
+// Sends requests as the global `fetch` would, but at a lower CPU cost in Node.
 //
-// In Node the SDK calls the dispatcher below `fetch`, because the `fetch` layer is costly. If the application
-// has wrapped or replaced `fetch`, the SDK always calls that function.
+// Node's `fetch` is a costly layer on top of undici's dispatcher, so the SDK calls that dispatcher directly.
+// If the application has wrapped or replaced `fetch`, the SDK calls the application's function instead, so
+// that it sees every request.
 
 import { decodedResponse } from './content-coding.ts'
 import {
@@ -60,8 +60,9 @@ let lastCheckedFetch: unknown
 let isLastFetchBuiltIn = false
 
 /**
- * Whether the global `fetch` is Node's own. The test looks in the function's source code for the name of an
- * internal Node module, which no other code can load.
+ * Whether the global `fetch` is Node's own, rather than a wrapper or a mock. The source text of Node's
+ * `fetch` names an internal module. No other function has a reason to name that module, because only Node can
+ * load it.
  */
 function isBuiltInFetch(): boolean {
   const { fetch } = globals
@@ -75,7 +76,8 @@ function isBuiltInFetch(): boolean {
 }
 
 function findDispatcher(): Dispatcher | undefined {
-  // Reading `Headers` makes Node load undici, which creates the global dispatcher.
+  // If the dispatcher does not exist yet, this reads the global `Headers` for its side effect. That makes
+  // Node load undici, which creates the dispatcher.
   return globals[globalDispatcher] ?? (globals.Headers === undefined ? undefined : globals[globalDispatcher])
 }
 
@@ -87,7 +89,7 @@ function exchangeByDispatcher(
   const pathOffset = url.indexOf('/', url.indexOf('://') + 3)
   return new Promise((resolve, reject) => {
     const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
-    // By default undici closes the connection after each HEAD.
+    // `reset: false` keeps the connection open after a HEAD request. By default undici would close it.
     const reset = method === 'HEAD' ? false : undefined
     dispatcher.dispatch(
       { origin: url.slice(0, pathOffset), path: url.slice(pathOffset), method, headers, body, reset },
@@ -175,7 +177,7 @@ class RawHeaders implements ResponseHeaders {
 
 /** Compares names of equal length, ignoring case. */
 function hasHeaderName(field: Uint8Array, name: string): boolean {
-  // Compares from the end, because most names begin with `Trivet-`.
+  // Compares from the end, where names differ sooner, because most of the headers begin with `Trivet-`.
   for (let at = name.length - 1; at >= 0; at--)
     if (((field[at] ?? 0) | 0x20) !== (name.charCodeAt(at) | 0x20)) return false
   return true

@@ -13,6 +13,7 @@ export function sendHistoryRequest(
 ): Promise<HttpResponse> {
   const queryEntries = Object.entries(parameters).map(([name, value]) => [name, value?.toString()])
   const path = `${storePath(store)}/${type === 'changedKeys' ? 'changed-keys' : 'history'}${queryString(Object.fromEntries(queryEntries))}`
-  // The client retries a purge like a read, because a second purge does no harm.
+  // `effect: 'none'` lets the client always retry the request. That is safe for a purge too, because purging
+  // a key twice does no harm.
   return requester.send({ method: type === 'purge' ? 'DELETE' : 'GET', path, effect: 'none', signal })
 }

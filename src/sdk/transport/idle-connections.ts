@@ -65,8 +65,9 @@ export function trackConnections(): void {
   if (!channels) return
   channels.subscribe('undici:client:connected', ({ socket, connectParams: { protocol, host } }) => {
     const connection = trackConnection(socket, `${protocol}//${host}`)
-    // After an abort, `fetch` opens a new connection that carries no request. That connection may open after
-    // `dropIdleConnections` has closed the others.
+    // When a request is aborted, Node's `fetch` opens a replacement connection that carries no request. It
+    // may open only after `dropIdleConnections` has run, and may lead to the failed node again. So a new
+    // connection to such an origin is closed if it stays unused.
     if (originsWithDroppedConnections.has(connection.origin))
       unref(
         setTimeout(() => {
@@ -106,8 +107,9 @@ function isSdkRequest({ headers }: SentRequest): boolean {
 }
 
 /**
- * Whether this unused connection is probably left over from an aborted request of the SDK. HTTP/2 is
- * excluded, because some versions of Node do not report its requests.
+ * Whether this is probably an unused connection that `fetch` opened after the SDK aborted a request. An
+ * HTTP/2 connection never counts. Some versions of Node do not report its requests, so it may only seem
+ * unused.
  */
 function isLeftByAbort(socket: Socket, { origin, usedBy }: Connection): boolean {
   return usedBy === 'nobody' && failedOrigins.has(origin) && socket.alpnProtocol !== 'h2'

@@ -1,6 +1,6 @@
-// Measures whether the leader serves reads faster than the client's usual endpoint. A follower must ask the
-// leader before it responds, but the leader may be busy or far away. So the client repeatedly runs a trial
-// that times both.
+// Measures whether the leader serves reads faster than the client's usual endpoint. Either may be faster: a
+// follower must ask the leader before it responds, but the leader may be busy or far away. So the client runs
+// a trial from time to time, in which it sends reads to both and compares their latencies.
 
 /** The number of reads that the leader and the usual endpoint each serve in a trial. */
 const readsPerEndpoint = 9

@@ -33,7 +33,8 @@ export class RestLeases {
 
   /** Renews a lease, and resolves with its new expiry in ISO 8601. */
   async renew(id: string, { signal, hedgeMs }: RenewalOptions): Promise<string> {
-    // The client retries a renewal like a read, because a second renewal does no harm.
+    // `effect: 'none'` lets the client always retry this request, as it does a read. That is safe, because
+    // renewing a lease twice does no harm.
     const response = await this.#send({
       method: 'POST',
       path: `${pathOf(id)}/renew`,
@@ -73,7 +74,10 @@ export class RestLeases {
   }
 }
 
-/** The client validates the id, because `fetch` would resolve an id such as `..` to another route. */
+/**
+ * Returns the REST path of a lease. The id is validated first, because `fetch` would resolve an id such as
+ * `..` to another route.
+ */
 function pathOf(id: string): string {
   if (/^[0-9a-f]{32}$/.test(id)) return `/v1/leases/${id}`
   throw new TrivetError('invalid-request', 'lease must be the id of a lease, 32 hex digits', {

@@ -2,19 +2,19 @@
 // values of `performance.now()`.
 
 /**
- * The client measures the distance to the nodes only after this many stale reads, because a short-lived
- * client would spend more on measuring than it saves.
+ * The client measures the round trip to each node only after this many stale reads. A short-lived client
+ * would spend more time on measuring than the nearest node saves it.
  */
 const minReadsBeforeMeasuring = 8
 /**
- * The number of probes for each node. The fastest probe counts, because the first probe also opens a
- * connection.
+ * The number of requests with which the client measures the round trip to a node. Only the fastest counts,
+ * because the first request also has to open a connection.
  */
 const probesPerNode = 3
 const intervalMs = { usual: 30_000, afterFailure: 5_000 } as const
 /**
- * Nodes within this margin of the nearest node count as equally near. Each client picks one of them at
- * random, so that reads spread over the nodes.
+ * A node counts as equally near as the nearest node if its round trip is at most `factor` times as long, plus
+ * `ms`. Each client picks one of these nodes at random, so that reads spread over them.
  */
 const equallyNearMargin = { factor: 1.25, ms: 2 } as const
 
@@ -25,7 +25,10 @@ export type NearestDependencies = {
   readonly random: () => number
 }
 
-/** `roundTripMs` is undefined while the node is not known to be ready. */
+/**
+ * A node that may serve stale reads. `rank` is a random number that breaks ties between equally near nodes.
+ * `roundTripMs` is undefined while the node is not known to be ready. `dueAt` is when to measure it again.
+ */
 type Candidate = { readonly rank: number; roundTripMs: number | undefined; dueAt: number }
 
 export class NearestNodes {
@@ -41,8 +44,8 @@ export class NearestNodes {
   }
 
   /**
-   * Returns the addresses that have been measured, nearest first. Reads trigger the measurement, so an idle
-   * client sends nothing. No read waits for a measurement.
+   * Returns the addresses whose round trip has been measured, nearest first. Call it for each stale read. The
+   * call starts any measurements that are due, without waiting for them. So an idle client measures nothing.
    */
   ordered(addresses: readonly string[], now: number): readonly string[] {
     this.#readCount += 1
@@ -51,7 +54,7 @@ export class NearestNodes {
     return this.#orderedAddresses
   }
 
-  /** Leaves this address out until it has been measured again. */
+  /** Records that a node has failed. `ordered` leaves its address out until a new measurement succeeds. */
   failed(address: string, now: number): void {
     const candidate = this.#candidates.get(address)
     if (candidate === undefined) return

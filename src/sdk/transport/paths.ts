@@ -18,7 +18,9 @@ export function checkStoreName(store: string): string {
   return store
 }
 
-/** The longest encoded key in a URL, because many proxies accept at most 8 KB in all. */
+/**
+ * The longest percent-encoded key that the client puts into a URL. Many proxies accept URLs of at most 8 KB.
+ */
 const maxPathLength = 6000
 
 /**
@@ -38,8 +40,8 @@ export function keyPath(store: string, key: string): string | undefined {
 }
 
 /**
- * Whether a proxy may refuse a path with this key. nginx refuses NUL, and Traefik can refuse the other
- * characters.
+ * Whether a proxy may refuse a URL with this key, because the key has a control character or one of
+ * `\ % ; ? #`. nginx refuses NUL, and Traefik can refuse the other characters.
  */
 export function mayProxyRefuseKey(key: string): boolean {
   return /[\p{Cc}\\%;?#]/u.test(key)

@@ -1,22 +1,22 @@
 // Gives reads with `maxStale` two guarantees, whichever node serves them: read-your-writes and monotonic
 // reads.
 //
-// The client sends the newest position that it has seen. A node that is behind that position does a
-// linearizable read instead. The position has the log index, because a touch or an expiry takes no revision.
-// It also has the revision, because watch events carry no index.
+// With each such read, the client sends the newest log index and revision that it has seen. A node that has
+// not reached them does a linearizable read instead. The revision alone is not enough, because a touch or an
+// expiry does not advance it. The log index alone is not enough, because watch events have only a revision.
 
 import { headers as fieldNames } from '../../protocol/rest.ts'
 import type { HttpResponse } from './retry-rules.ts'
 
 /**
- * Matches `maxStale`, which is always the last parameter. Keys and other parameters cannot contain this text,
- * because they are percent-encoded.
+ * Matches the query parameter `maxStale`, which is always the last one in a URL. A key or another parameter
+ * cannot match by accident, because its `?`, `&` and `=` are percent-encoded.
  */
 const maxStaleParameterPattern = /[?&]maxStale=(\d+)ms$/
 
 /**
- * After a response from an older node, the client omits `maxStale` for at least this long, because that node
- * would refuse it.
+ * After a response from a node of an older version, the client sends its reads without `maxStale` for at
+ * least this long. Such a node would refuse the parameter.
  */
 const minFallbackMs = 10_000
 
@@ -38,8 +38,9 @@ export class ReadSession {
   #index = 0
   #revision = 0
   /**
-   * When the client last saw a state whose log index and revision it does not know, as from an older node.
-   * The client omits `maxStale` until that state is older than `maxStale`.
+   * When the client last got a response without a log index and revision, as from a node of an older version.
+   * The client cannot tell other nodes how new that response's state was. So it makes its reads linearizable
+   * until that response is older than their `maxStale`.
    */
   #sawUnknownPositionAt = Number.NEGATIVE_INFINITY
 
@@ -48,8 +49,9 @@ export class ReadSession {
   }
 
   /**
-   * Adds the newest log index and revision that the client has seen to a read with `maxStale`. If the client
-   * may have seen a newer state than that, removes `maxStale`, which makes the read linearizable.
+   * Returns the path to send for a request. For a read with `maxStale`, it adds the newest log index and
+   * revision that the client has seen. If a recent response had neither, it removes `maxStale` instead, which
+   * makes the read linearizable.
    */
   prepare(path: string): PreparedRequest {
     const maxStaleMatch = path.endsWith('ms') ? maxStaleParameterPattern.exec(path) : null
@@ -76,8 +78,9 @@ export class ReadSession {
       return seen !== undefined && status === 400 ? 'resend' : 'done'
     }
     if (seen !== undefined && status === 200 && (index < seen.index || revision < seen.revision)) {
-      // Even after a linearizable read, the node is behind what the client has seen. So the cluster was
-      // probably replaced, and the client starts again from 0.
+      // The node's state is older than one that the client has seen, although a node in that situation does a
+      // linearizable read. So the cluster was probably replaced by a new one, and the client forgets the old
+      // index and revision.
       this.#sawUnknownPositionAt = this.#now()
       this.#index = 0
       this.#revision = 0

@@ -22,7 +22,10 @@ type ParsedBody<S extends Schema, Readers extends FieldReaders> = Replaced<
   { [Name in keyof Readers]: Exclude<ReturnType<Readers[Name]>, undefined> }
 >
 
-/** Reads the body of a response by the schema of its route. See `read` and `readBySchema`. */
+/**
+ * Parses the body of a response by its route's schema. For an invalid body it throws `outcome-unknown` if the
+ * request was a write, and otherwise `internal`.
+ */
 export function readAs<S extends Schema>(response: HttpResponse, schema: S, write = false): Static<S> {
   return read(response, write, (body) => readObject(schema, body, {}) as Static<S>)
 }
@@ -91,12 +94,13 @@ export function optional<Name extends string, T>(
   parse: (from: Fields, name: string) => T,
 ): { readonly [K in Name]?: T } {
   if (from[name] === undefined || from[name] === null) return {}
-  // TypeScript widens a computed name to string, so the type must be stated.
+  // The cast is needed because TypeScript types a computed property name as any string.
   return { [name]: parse(from, name) } as { readonly [K in Name]?: T }
 }
 
 /**
- * Runs `parse` on the body. If that fails, throws `outcome-unknown` for a write, and `internal` for a read.
+ * Decodes a response's body, and passes its fields to `parse`. If either step fails, throws `outcome-unknown`
+ * for a write, because the write may have taken effect, and `internal` for a read.
  */
 export function read<T>(response: HttpResponse, write: boolean, parse: (body: Fields) => T): T {
   try {
@@ -147,11 +151,15 @@ function batchResults(response: HttpResponse, count: number): readonly Fields[] 
   })
 }
 
-/** The revision in an ETag. `W/` is ignored, because compressing proxies add it. */
+/**
+ * Reads a key's revision from the response's `ETag`. The prefix `W/` is ignored, because compressing proxies
+ * add it.
+ */
 export function readRevision(response: HttpResponse): number {
   const match = /^(?:W\/)?"(\d+)"$/.exec(response.headers.get('ETag') ?? '')
   const revision = Number(match?.[1])
-  // Without a revision the response is not from a Trivet node, whatever its status says.
+  // A Trivet node always sends the revision. So a response without it comes from something else, such as a
+  // proxy, even if its status is 200.
   if (!Number.isSafeInteger(revision))
     throw malformedBodyError(response, false, new Error('its ETag is not a revision'))
   return revision

@@ -15,8 +15,8 @@ export type HttpResponse = {
   readonly body: Uint8Array<ArrayBuffer>
   readonly endpoint: string
   /**
-   * Set only for a stream: an opaque object that stands for the secret that opened it. Streams with different
-   * secrets have different objects.
+   * For a streamed response, identifies the secret with which the stream was opened, without revealing that
+   * secret. Streams that were opened with different secrets have different objects here.
    */
   readonly caller?: object
   /** Whether the node is about to stop. */
@@ -73,8 +73,8 @@ export type RetryDecision =
 /** Classifies a complete response. */
 export function classifyResponse(response: HttpResponse, effect: Effect): RetryDecision {
   if (response.status >= 200 && response.status < 300) return { type: 'done', response }
-  // A missing key in a batch counts as a success. Its result already says `found: false`, so creating an
-  // error would be wasted work.
+  // In a batch, the read of a missing key has an error status. It is treated as a success, because its result
+  // already says `found: false`, and creating an error object would be wasted work.
   if (effect === 'none' && response.result?.['found'] === false) return { type: 'done', response }
   const problem = readProblem(response)
   const error = problem ?? nonTrivetError(response)
@@ -100,27 +100,28 @@ export function classifyResponse(response: HttpResponse, effect: Effect): RetryD
       settled: false,
     }
   }
-  // A node sends these three statuses only if the command has changed nothing. No other status guarantees
-  // that.
+  // The write can safely be retried, because a node sends these three statuses only if the write has changed
+  // nothing. Other statuses do not guarantee that.
   if (problem !== undefined && [503, 429, 507].includes(problem.status)) return retryDecision
   if (effect === 'once' && error.code === 'session-expired') return { type: 'expired', error }
-  // Statuses 409 and 412 are the write's final outcome, because the node decides them when it applies the
-  // write. Other refusals may happen before the write reaches the log, so an earlier attempt may still have
-  // succeeded.
+  // Decides whether this refusal also covers the write's earlier attempts. Statuses 409 and 412 do, because
+  // the node decides them when it applies the write, and gives every retry the same outcome. Other refusals
+  // may happen before the write reaches the log, so an earlier attempt may still have succeeded.
   const isFinalOutcome =
     problem !== undefined && ([409, 412].includes(problem.status) || isReplayed(response))
   return { type: 'failed', error, suspect: false, settled: isFinalOutcome }
 }
 
 /**
- * Whether the response repeats the outcome of an earlier attempt of this write. Such a response lacks the
- * values that were read.
+ * Whether the node has recognized this write as a retry, and has repeated the outcome of its earlier attempt.
  */
 function isReplayed({ headers, result }: HttpResponse): boolean {
   return result === undefined ? headers.get(fieldNames.replayed) === 'true' : result['replayed'] === true
 }
 
-/** Whether this response leaves open if the write has reached the Raft log, and so may still take effect. */
+/**
+ * Whether the write may have reached the Raft log despite this error response, and so may still take effect.
+ */
 function isAmbiguous(status: number, problem: TrivetError | undefined): boolean {
   if (problem === undefined) return status >= 500 || status === 408
   return problem.status === 500 || problem.code === 'outcome-unknown'
@@ -161,7 +162,10 @@ function classifyUndecodable(cause: UnknownCodingError, effect: Effect, endpoint
   return decision.type === 'retry' ? { ...decision, permanent: true } : decision
 }
 
-/** A browser reports a request that CORS has blocked exactly like a network failure. */
+/**
+ * Returns advice about CORS to append to the message of a network failure, or '' if CORS cannot be the cause.
+ * A browser reports a request that CORS has blocked exactly like a network failure.
+ */
 function corsHint(endpoint: string): string {
   const { origin } = globalThis as { origin?: string }
   if (!isBrowser || origin === new URL(endpoint).origin) return ''
@@ -279,8 +283,8 @@ function retryAfterMs(headers: ResponseHeaders): number {
   return Number.isNaN(milliseconds) ? 0 : Math.max(milliseconds, 0)
 }
 
-// The error codes of a failed connect. For other codes, `syscall` distinguishes a failed connect from a
-// connection that broke later.
+// The error codes that mean that no connection was established. Other codes can also come from a connection
+// that broke later, so for them the error's `syscall` decides.
 const connectErrorCodes: ReadonlySet<string> = new Set([
   'ECONNREFUSED',
   'ENOTFOUND',

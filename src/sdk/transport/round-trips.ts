@@ -9,8 +9,8 @@ const maxDefaultReserveMs = 2000
 /** The largest margin that is added to a measurement for jitter and late timers, in milliseconds. */
 const maxSlackMs = 250
 /**
- * A node closes its connection after a 503. So the next request may take three round trips: TCP, TLS and
- * HTTP.
+ * How many network round trips to allow for one request. A node closes the connection after a 503, so the
+ * next request may need three: for TCP, TLS and HTTP.
  */
 const roundTripsPerRequest = 3
 
@@ -29,7 +29,11 @@ export class RoundTrips {
     this.defaultMs = Math.min(maxDefaultReserveMs, timeoutMs / 5)
   }
 
-  /** Records a response. `allowedMs` is how long the node was allowed to keep the request waiting. */
+  /**
+   * Measures the round trip of a request whose response has just arrived. `allowedMs` is how long the node
+   * was allowed to keep the request waiting. If the response took at least that long, the node's wait is
+   * subtracted.
+   */
   record(
     endpoint: string,
     { sentAt, allowedMs }: { readonly sentAt: number; readonly allowedMs: number },
@@ -42,21 +46,21 @@ export class RoundTrips {
   }
 
   /**
-   * How many milliseconds before this deadline the node must send its response, so that the response arrives
-   * in time.
+   * How many milliseconds before a call's deadline the node must send its response, so that the response
+   * reaches the client in time.
    */
   reserveMs(endpoint: string, deadline: number): number {
     const measurement = this.#measurements.get(endpoint)
     if (measurement === undefined) return this.defaultMs
     const slackMs = Math.min(maxSlackMs, this.#timeoutMs / 10)
-    // Only a measurement from this call may reduce the reserved time below the default, because the network
-    // route may have changed since an older one.
+    // A measured round trip can shorten the reserved time only if it was measured during this call. An older
+    // measurement may be out of date, because the network route may have changed.
     const wasMeasuredInThisCall = measurement.at > deadline - this.#timeoutMs
     const expectedMs = wasMeasuredInThisCall
       ? roundTripsPerRequest * measurement.lastMs + slackMs
       : this.defaultMs
-    // More time than the default is reserved only if even the fastest round trip took longer. One slow
-    // response may only have waited for an election.
+    // The reserved time exceeds the default only if even the fastest round trip to this endpoint needs more.
+    // A single slow response proves nothing about the network, because it may have waited for an election.
     const minReserveMs = Math.min(measurement.lowestMs + slackMs, this.#timeoutMs / 2)
     return Math.max(minReserveMs, Math.min(expectedMs, this.defaultMs))
   }

@@ -16,7 +16,10 @@ export type ExpiringSecret = {
 
 export type TokenFunction = () => string | ExpiringSecret | Promise<string | ExpiringSecret>
 
-/** `renewAt` and `until` are values of `performance.now()`. */
+/**
+ * `renewAt` is when to ask for a new secret in the background, and `usableUntil` is when calls stop using
+ * this secret. Both are values of `performance.now()`.
+ */
 type CachedSecret = { readonly secret: string; renewAt: number; readonly until: number }
 
 type PendingTokenCalls = {
@@ -25,8 +28,8 @@ type PendingTokenCalls = {
 }
 
 /**
- * How long concurrent calls wait for the token function's first result. That result shows whether one secret
- * serves all calls.
+ * How long other calls wait for the first result of the token function, before they call the function
+ * themselves. They wait because that result may be a secret that all calls can share.
  */
 const firstResultWaitMs = 1000
 
@@ -65,15 +68,16 @@ export class Secrets {
       return this.#isSecretShared ? this.#renew(now) : this.#getFirstSecret()
     if (now >= cachedSecret.renewAt) {
       cachedSecret.renewAt = now + (cachedSecret.until - now) / 4
-      // A failed background renewal is ignored. Callers get the error only if it lasts until the cached
-      // secret ends.
+      // Renews the secret in the background, and ignores a failure, because the cached secret is still valid.
+      // If the failures last until that secret expires, the callers get the error.
       this.#renew(now).catch(() => undefined)
     }
     return cachedSecret.secret
   }
 
   /**
-   * Forgets a secret that the cluster has refused. Returns true if asking for a new secret at once may help.
+   * Forgets a secret that the cluster has refused. Returns true if the client caches its secrets, in which
+   * case the token function may have a newer one.
    */
   recordRefusal(secret: string | undefined): boolean {
     if (this.#cachedSecret?.secret === secret) this.#cachedSecret = undefined
@@ -98,8 +102,8 @@ export class Secrets {
   }
 
   /**
-   * Calls share one renewal. A renewal that takes longer than a call's timeout is abandoned, because it may
-   * never end.
+   * Asks the token function for a new shared secret. Concurrent calls wait for the same renewal. If that
+   * renewal has taken longer than a call's timeout, a new one begins, because the old one may never end.
    */
   #renew(now: number): Promise<string> {
     const pendingCalls = this.#pendingCalls()
@@ -131,8 +135,8 @@ export class Secrets {
     const ttlMs = expires === undefined ? Number.POSITIVE_INFINITY : +new Date(expires) - +new Date(time)
     const now = performance.now()
     this.#isSecretShared = true
-    // The client renews the secret at 60% of its TTL, because a node issues a new secret only after half of
-    // the TTL. New calls stop using the secret at 90%, so that calls in flight can finish.
+    // The client renews the secret at 60% of its TTL, because a repeated login gets the same secret during
+    // the first half of the TTL. New calls stop using the secret at 90%, so that calls in flight can finish.
     this.#cachedSecret =
       ttlMs > 0 ? { secret, renewAt: now + ttlMs * 0.6, until: now + ttlMs * 0.9 } : undefined
     return secret

@@ -41,8 +41,8 @@ export class Sender {
   readonly #exchange: Exchange
   readonly dropIdle: (endpoint: string) => void
   /**
-   * The leader whose address the client is looking for. `#probedAddresses` has the addresses that were probed
-   * for this leader.
+   * The id of the leader whose address the client is looking for. The client probes each address only once
+   * for this leader, and records it in `#probedAddresses`.
    */
   #soughtLeaderId: string | undefined
   readonly #probedAddresses = new Set<string>()
@@ -72,7 +72,7 @@ export class Sender {
     for (const endpoint of this.#endpoints.all) this.dropIdle(endpoint)
   }
 
-  /** Sends one request with any HTTP method, and resolves with the response. */
+  /** Sends one HTTP request, and resolves with the response. */
   async post(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
     const { span, onHeaders } = options
     const { secret } = options.credential
@@ -80,8 +80,8 @@ export class Sender {
     const sentAt = performance.now()
     const allowedMs = serverTimeoutMs(options, sentAt)
     headers[fieldNames.timeout] = `${allowedMs}ms`
-    // The secret is validated first, because the runtime's error about an invalid header would contain the
-    // secret.
+    // The secret is validated before it becomes a header. Otherwise the runtime would refuse an invalid
+    // header with an error message that contains the secret.
     if (secret !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(secret, 'token')}`
     if (span !== undefined) headers['traceparent'] = span.traceparent
     if (options.aborted) throw options.signal.reason
@@ -133,8 +133,8 @@ export class Sender {
   }
 
   /**
-   * Probes each address with an unknown node once, to find the leader's address. No call waits for the
-   * probes.
+   * Looks for the leader's address, by sending a health check to each address whose node id is still unknown.
+   * The checks run in the background.
    */
   #findLeader(leader: string): void {
     if (this.#soughtLeaderId !== leader) {
@@ -173,8 +173,8 @@ export class Sender {
 }
 
 /**
- * The timeout to send to the server, within the bounds of `timeouts`. It is a little shorter than the
- * client's wait, so that the server's own error arrives in time.
+ * How long the node may keep the request waiting, for the request's timeout header. It is a little shorter
+ * than the client's own timeout, so that the node's error arrives before the client gives up.
  */
 function serverTimeoutMs({ timeoutMs, refuseBy }: SendOptions, now: number): number {
   const responseMarginMs = Math.min(250, timeoutMs / 10)

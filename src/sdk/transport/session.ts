@@ -7,8 +7,8 @@ import { oncePerTick } from '../runtime.ts'
 import { abortable } from './sleep.ts'
 
 /**
- * The most writes that may be in flight, because the server remembers only this many outcomes of a session.
- * Further writes wait.
+ * The most writes of one session that may be in flight, because the server remembers only this many outcomes
+ * for each session. Further writes wait.
  */
 const maxOpenWrites = 1024
 
@@ -21,8 +21,8 @@ const maxIdleMs = 5 * 60_000
 /** The id by which the server recognizes a retry of a write. */
 export interface WriteId {
   /**
-   * Returns the name and value of the header that carries this id. Call it for each attempt, because a
-   * session's header also says which writes have ended since.
+   * Returns the name and value of the HTTP header that carries this id. Call it again for each attempt,
+   * because a session's header also acknowledges the writes that have ended by then.
    */
   header(): readonly [name: string, value: string]
   /**
@@ -51,8 +51,8 @@ export interface WriteIds {
    */
   tryTake(time: number): WriteId | undefined
   /**
-   * Like `tryTake`, for a write that joins the batch of an earlier write. This write gets its id ahead of the
-   * writes that are waiting for one.
+   * Like `tryTake`, for a write that joins the batch of an earlier write of its key. It takes a free id even
+   * if other writes are waiting for one.
    */
   tryTakeForBatch?(time: number): WriteId | undefined
   take(wait: Wait): Promise<WriteId>
@@ -62,8 +62,8 @@ export interface WriteIds {
 export type Wait = { readonly deadline: number; readonly signal?: AbortSignal | undefined }
 
 /**
- * Gives each write an idempotency key. For clients with few writes, because a session costs a round trip, and
- * ten minutes of memory on the server.
+ * Gives each write a random idempotency key, instead of a number in a session. This suits clients with few
+ * writes, because a session costs a round trip, and the server keeps it in memory for ten minutes.
  */
 export class KeyPerWrite implements WriteIds {
   async take(): Promise<WriteId> {
@@ -78,7 +78,8 @@ export class KeyPerWrite implements WriteIds {
 
 /** Returns a write id for this idempotency key. */
 export function keyedWriteId(key: string): WriteId {
-  // The server removes the quotes around a key, so a key with quotes of its own needs a second pair.
+  // The server accepts the header as a quoted string, and removes the quotes. So a key that itself begins
+  // with a quote must be sent in quotes, or it would lose its own.
   const value = key.startsWith('"') ? JSON.stringify(key) : key
   return {
     header: () => [fieldNames.idempotencyKey, value],
@@ -96,7 +97,7 @@ export class WriteSession implements WriteIds {
     if (this.#currentSession === session) this.#currentSession = undefined
   }
 
-  /** `open` asks the server for a session. The first write triggers it. */
+  /** `open` asks the server for a new session. It is first called when the first write needs an id. */
   constructor(open: () => Promise<string>) {
     this.#openSession = open
   }
@@ -131,8 +132,8 @@ export class WriteSession implements WriteIds {
       const reason = await session.wait(wait)
       if (reason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
       if (reason === 'retry') continue
-      // Retries opening the session, because the attempt may have failed only by the deadline of the write
-      // that began it.
+      // Opening the session has failed. After a temporary error this write tries again, because another write
+      // may have started that attempt, and this write may have more time left.
       if (!(reason.error instanceof TrivetError) || !reason.error.retryable) throw reason.error
       lastOpenError = reason.error
     }
@@ -159,9 +160,9 @@ export class WriteSession implements WriteIds {
 }
 
 /**
- * A session for Cloudflare Workers, where a write must not wait for a write of another incoming request. If
- * all sequence numbers are in use, a write opens a new session. So a cancelled request, which never frees its
- * numbers, blocks nobody.
+ * The source of write ids in Cloudflare Workers, where a write must not wait for a write of another incoming
+ * request. A cancelled request never frees its sequence numbers, so that wait might never end. If the session
+ * has no free number, the write therefore opens a new session.
  */
 export class IsolatedWriteSession implements WriteIds {
   readonly #openSession: () => Promise<void>
@@ -238,11 +239,17 @@ class SessionWriteId implements WriteId, SessionSlot {
  */
 type WakeReason = 'retry' | 'timeout' | { readonly error: unknown }
 
-/** One session on the server. This object exists from the moment at which the client requests the session. */
+/**
+ * The client's record of one session on the server. The record is created when the client requests the
+ * session, so that writes can wait on it before the server has responded.
+ */
 class ServerSession {
   #id: string | undefined
   #lastSeq = 0
-  /** All writes up to this number have ended. */
+  /**
+   * All writes up to this sequence number have ended. The client sends the number to the server, which may
+   * then forget their outcomes.
+   */
   #ackedSeq = 0
   #lastUsedAt = performance.now()
   /**

@@ -1,5 +1,5 @@
-// One request that several calls share. Each call has its own timeout, and the request is aborted when all
-// calls have given up.
+// One HTTP request that carries the attempts of one or more calls, as a batch does. Each call has its own
+// timeout, and the request is aborted when all calls have given up.
 
 import type { CallSpan } from './call-span.ts'
 import type { Credential } from './credentials.ts'
@@ -56,7 +56,9 @@ export class SharedRequest implements SendOptions {
   #wasSent = false
   #hasResponseBegun = false
 
-  /** The request waits until the latest deadline of its calls. */
+  /**
+   * The request's timeout is that of the attempt with the latest deadline, so that no attempt is cut short.
+   */
   constructor(attempts: readonly BatchedAttempt[], credential: Credential) {
     this.credential = credential
     let latestDeadline = 0
@@ -119,8 +121,9 @@ export class SharedRequest implements SendOptions {
 }
 
 /**
- * Chooses the parent for the node's spans. A request has only one parent, so the first recorded span is used.
- * The spans of the other calls link to that span.
+ * Chooses the span that the request names as the parent of the node's spans. A batch carries several calls,
+ * but can name only one parent. So the first span that is exported is chosen, and the other calls' spans get
+ * a link to it.
  */
 function parentSpanOf(attempts: readonly BatchedAttempt[]): CallSpan | undefined {
   if (attempts[0]?.call.span === undefined) return undefined

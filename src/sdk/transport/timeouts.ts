@@ -3,14 +3,18 @@
 /** An object that `Timeouts` calls at a given time. */
 export interface TimeoutHandler {
   /**
-   * The handler's index in the list of `Timeouts`, or -1 while it has no timeout. Only `Timeouts` writes it.
+   * The handler's index in the arrays of `Timeouts`, which lets it be removed without a search. It is -1
+   * while the handler has no timeout. Only `Timeouts` writes this field.
    */
   timerIndex: number
   /** Called when the timeout ends. */
   onTimeout(): void
 }
 
-/** Shorter timeouts are exact to the millisecond. Longer timeouts end up to `coarseStepMs` late. */
+/**
+ * A timeout below this duration is exact to the millisecond. A longer timeout may end up to `coarseStepMs`
+ * late.
+ */
 const maxExactTimeoutMs = 500
 const coarseStepMs = 16
 
@@ -20,7 +24,7 @@ const coarseStepMs = 16
  */
 export class Timeouts {
   readonly #handlers: TimeoutHandler[] = []
-  /** The time of each handler. */
+  /** When each handler is due, at the same index as in `#handlers`. */
   readonly #dueTimes: number[] = []
   /** Runs only while there are handlers, so that it does not keep an idle process alive. */
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -30,8 +34,8 @@ export class Timeouts {
    * Schedules the handler for the time `at`, and never calls it early. The handler must have no timeout yet.
    */
   set(handler: TimeoutHandler, at: number, now: number): void {
-    // Times are rounded up so that many handlers fire together, because the timer scans all handlers each
-    // time.
+    // The due time is rounded up, so that many handlers are due together. Each firing of the timer scans all
+    // handlers, so fewer firings save CPU time.
     const granularityMs = at - now < maxExactTimeoutMs ? 1 : coarseStepMs
     const time = Math.ceil(at / granularityMs) * granularityMs
     handler.timerIndex = this.#handlers.push(handler) - 1
@@ -66,8 +70,9 @@ export class Timeouts {
   }
 
   /**
-   * Calls the due handlers. There may be none: the earliest handler may have been cleared, and a timer can
-   * fire early, because it counts from the start of the event loop's turn.
+   * Calls the handlers that are due, and sets the timer for the next one. It is possible that none is due.
+   * The earliest handler may have been cleared, and a timer can fire early, because it counts from the start
+   * of the event loop's turn.
    */
   #onTimer(): void {
     const now = performance.now()

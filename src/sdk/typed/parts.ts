@@ -1,8 +1,10 @@
-// Remembers, for each field and array item of a schema's output, the stored JSON that it came from.
+// Takes a snapshot of a value that a typed store has read. For each field and array item of the schema's
+// output, the snapshot has the stored JSON that it came from. `rewriter.ts` uses it to write back only what
+// the caller has changed.
 
 /**
- * A snapshot of one node of a parsed value: a field, an array item or the whole value. It is taken before the
- * caller's update function can change the value.
+ * A snapshot of one node in the tree of a value that was read: a field, an array item or the whole value. It
+ * is taken before the caller's update function can change the value.
  */
 export type Part = {
   /** The stored JSON of this part. Undefined if the schema has added the part, as for a default. */
@@ -13,8 +15,8 @@ export type Part = {
 }
 
 /**
- * A text that is equal for equal values. Undefined if the value cannot be compared, for example because it
- * has a cycle.
+ * A serialization of a value, by which values are compared: equal values have equal fingerprints. Undefined
+ * if the value cannot be serialized, for example because it has a cycle.
  */
 export type Fingerprint = string | undefined
 
@@ -28,8 +30,8 @@ export function fingerprintOf(value: unknown): Fingerprint {
   try {
     return JSON.stringify(value, fingerprintReplacer) ?? 'undefined'
   } catch {
-    // A value with a cycle gets no fingerprint, so it counts as changed. It causes an error only if it is
-    // written.
+    // A value with a cycle has no fingerprint, and so always counts as changed. It is no error here, because
+    // the caller may remove the cycle or never write the value.
     return undefined
   }
 }
@@ -39,7 +41,7 @@ function fingerprintReplacer(_: string, value: unknown): unknown {
   return value instanceof Set || value instanceof Map ? { '\0entries': [...value] } : value
 }
 
-/** Whether JSON writes the value field by field. */
+/** Whether the value is an ordinary object, which `JSON.stringify` writes field by field. */
 export function hasFields(value: unknown): value is Readonly<Record<string, unknown>> {
   return (
     Object.prototype.toString.call(value) === '[object Object]' &&
@@ -56,8 +58,8 @@ export function fieldOf(value: unknown, name: string): unknown {
 const exactJson = JSON as { rawJSON?(text: string): unknown; isRawJSON?(value: unknown): boolean }
 
 /**
- * Parses JSON, and keeps the digits of long numbers, because a service in another language may have stored a
- * 64-bit id.
+ * Parses JSON without rounding long numbers, so that they can be written back unchanged. A service in another
+ * language may have stored a 64-bit id, which a JavaScript number cannot represent.
  */
 export function parseExactly(text: string): unknown {
   if (!/[\d.]{16}/.test(text)) return JSON.parse(text)
@@ -85,8 +87,8 @@ export function partOf(output: unknown, stored: unknown, origins: PartByObject):
 }
 
 /**
- * For each item of an array that the schema has returned, finds the stored item that it came from. The
- * positions differ only if the schema sorts or filters.
+ * For each item of an array in the schema's output, finds the item of the stored JSON that it came from. The
+ * two usually have the same index, unless the schema sorts or filters the array.
  */
 function storedItemsOf(output: readonly unknown[], stored: readonly unknown[]): readonly unknown[] {
   const matchedPositions = matchItems(output.map(signatureOf), stored.map(signatureOf), [])
@@ -95,8 +97,8 @@ function storedItemsOf(output: readonly unknown[], stored: readonly unknown[]): 
 }
 
 /**
- * For each item of an array that the caller has changed, finds the item as it was read. A new item gets
- * undefined.
+ * For each item of an array that the caller may have changed, finds that item's snapshot from when the array
+ * was read. An item that the caller has added gets undefined.
  */
 export function findItemsAsRead(
   list: readonly unknown[],
@@ -115,8 +117,8 @@ export function findItemsAsRead(
 }
 
 /**
- * The data by which array items are matched. `fields` has each field's name with the fingerprint of its
- * value.
+ * The data by which an array item is matched with an item of another version of the array. `fields` has one
+ * text for each field of the item, made of the field's name and its value's fingerprint.
  */
 type ItemSignature = { readonly fingerprint: Fingerprint; readonly fields: readonly string[] }
 
@@ -129,9 +131,10 @@ function signatureOf(value: unknown): ItemSignature {
 }
 
 /**
- * Returns for each item its position in the earlier array. A position in `knownPositions` is used first, then
- * an equal item, and then the item with the most equal fields. Only field values that are unique among the
- * earlier items propose a match, so that the cost stays linear.
+ * Matches the items of an array with those of an earlier version, and returns each item's index in that
+ * version. An index in `knownPositions` is preferred, then an equal item, and then the item with the most
+ * equal fields. To keep the cost linear, that last step compares only earlier items that have the same index,
+ * or that alone have one of the item's field values.
  */
 function matchItems(
   items: readonly ItemSignature[],
@@ -173,8 +176,8 @@ function matchItems(
 }
 
 /**
- * Maps each text that `textsOf` returns to the positions of the unmatched items with that text, in descending
- * order.
+ * Builds an index of the items that are not matched yet. It maps each text that `textsOf` returns to the
+ * positions of the items with that text, in descending order.
  */
 function positionsBy(
   items: readonly ItemSignature[],

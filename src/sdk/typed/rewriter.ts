@@ -42,8 +42,9 @@ export class Rewriter<Output> {
   }
 
   /**
-   * Records a value that was read, before the caller gets `output` and can change it. Returns undefined if
-   * the output equals the stored JSON, because then a write cannot lose any field.
+   * Takes a snapshot of a value that was read, before the caller can change `output`. Returns undefined if
+   * the schema's output equals the stored JSON. No snapshot is needed then, because the schema has neither
+   * stripped nor added a field.
    */
   remember(stored: Uint8Array, output: Output): Part | undefined {
     const text = new TextDecoder().decode(stored)
@@ -51,8 +52,9 @@ export class Rewriter<Output> {
   }
 
   /**
-   * Returns the JSON for `value`, which replaces `earlier`. Copies the value synchronously. Rejects with a
-   * `SchemaError`.
+   * Returns the JSON to store for the caller's new value. `earlierSnapshot` is the snapshot of the value that
+   * it replaces. The new value is copied before this method returns, so later changes have no effect. Rejects
+   * with a `SchemaError`.
    */
   async encode(key: string, value: unknown, earlier: Part | undefined): Promise<Encoded<Output>> {
     const validation = await this.#chooseEncoding(new Draft({ key, value, earlier }, this.#origins))
@@ -74,8 +76,9 @@ export class Rewriter<Output> {
           (location) => !isUnchangedAt(validation, location) || isUnchangedAt(withoutHiddenFields, location),
         ))
     if (hasAllChanges(withoutAddedFields)) {
-      // Writes a field that the schema has added only if the next read would give another value, as with a
-      // random default. The caller may have used this value.
+      // A field that the schema has added, such as a default, is normally not stored, because the next read
+      // adds it again. It is stored if that read would give another value, as with a random default, because
+      // the caller may rely on the value that it has seen.
       const unstableDefaults = added.filter((location) => !isUnchangedAt(withoutAddedFields, location))
       const withUnstableDefaults =
         unstableDefaults.length === 0
@@ -109,7 +112,7 @@ type ValueLocation = { readonly path: Path; readonly fingerprint: Fingerprint }
 
 /** The caller's value, with the stored JSON in place of every unchanged part. */
 class Draft {
-  /** The names of the stored fields that the caller has not seen. */
+  /** The names of the stored fields that the schema has stripped, so that the caller has not seen them. */
   readonly hidden = new Set<string>()
   readonly added: ValueLocation[] = []
   readonly changed: ValueLocation[] = []
@@ -117,8 +120,9 @@ class Draft {
   readonly #origins: PartByObject
   readonly #mergedValue: unknown
   /**
-   * The fields that the current call of `text` writes, among those that the schema has stripped or added.
-   * Each such field checks this set in its `toJSON`.
+   * Selects which of the fields that the schema has stripped or added are written by the current
+   * serialization. Each such field looks itself up here in its `toJSON` method, and is left out if it is
+   * missing.
    */
   #includedFields: ReadonlySet<string | ValueLocation> = new Set()
 
@@ -132,7 +136,8 @@ class Draft {
   ) {
     this.#key = key
     this.#origins = origins
-    // Rejects a value with a cycle now, because merging it would never end.
+    // A value without a fingerprint may have a cycle, on which the merge below would never end. `jsonText` is
+    // called only to throw the error for such a value.
     if (fingerprintOf(value) === undefined) jsonText(key, value)
     this.#mergedValue = this.#merge(value, earlier, [])
   }
@@ -169,8 +174,9 @@ class Draft {
   }
 
   #addedField(value: unknown, location: ValueLocation): unknown {
-    // Does not write an added field that JSON cannot represent, such as a `bigint` or a `Set`. The schema
-    // adds the field again at the next read.
+    // A field that the schema has added is not stored if JSON cannot represent its value, such as a `bigint`
+    // or a `Set`. The fingerprint marks such values with NUL. Nothing is lost, because the schema adds the
+    // field again at the next read.
     if (value === undefined || location.fingerprint?.includes('"\\u0000')) return undefined
     this.added.push(location)
     return this.#optionalField(location, copyOf(value))

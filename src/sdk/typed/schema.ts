@@ -63,8 +63,9 @@ export async function decode<Output>(
 }
 
 /**
- * The error for a value whose JSON fails the schema. If the value itself is valid, as a `Date` or a `Set` may
- * be, the error says that JSON is the cause.
+ * Builds the error for a value whose JSON form fails the schema. The value itself may be valid, such as a
+ * `Date` that JSON turns into a string. In that case the error also says that the conversion to JSON is the
+ * cause.
  */
 export async function unreadableValueError(
   schema: StandardSchema,

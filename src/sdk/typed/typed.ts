@@ -155,8 +155,9 @@ export class TypedStore<Input, Output = Input> {
     change: Updater<Output, Input | undefined>,
     options: UpdateOptions = {},
   ): Promise<Updated<Output> | undefined> {
-    // The parsed result of the latest attempt. It is parsed before the write, because the call must not fail
-    // once the write has succeeded.
+    // The schema's output for the value that the latest attempt leaves in the store. The call returns it. It
+    // is computed before the write, because a schema error must not fail the call after the write has
+    // succeeded.
     let lastResult: { readonly value: Output } | undefined
     const changeText = async (entry: Entry | undefined) => {
       const rewriter = new Rewriter(this.#schema)
@@ -230,8 +231,8 @@ export class TypedStore<Input, Output = Input> {
         entryPairs.map(async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const),
       )
       const jsonOptions = asJson(options)
-      // An atomic call is a single request, so the client can count its wait for earlier writes toward that
-      // request's timeout.
+      // An atomic call is a single request, which takes over the reserved place and waits there within its
+      // own timeout. A non-atomic call makes several requests, so it waits for the earlier writes first.
       if (jsonOptions.atomic ?? true) return await this.#store.setMany(rows, atPlace(place, jsonOptions))
       return await inOrder(place, jsonOptions, (orderedOptions) => this.#store.setMany(rows, orderedOptions))
     } finally {
@@ -276,8 +277,9 @@ export class TypedStore<Input, Output = Input> {
     }
     for await (const key of this.getKeys({ ...bounds, signal, maxStale: 0 })) {
       keys.push(key)
-      // An atomic call collects one key more than the limit, so that `deleteMany` refuses it before any key
-      // is deleted.
+      // Deletes the collected keys when they fill one transaction. An atomic call must not delete only a part
+      // of the range. So it collects one key more than a transaction may have, and `deleteMany` then refuses
+      // the call before any key is deleted.
       if (keys.length === operationLimits.operations + (atomic ? 1 : 0)) await deleteCollectedKeys()
     }
     await deleteCollectedKeys()
@@ -374,8 +376,8 @@ export class TypedStore<Input, Output = Input> {
    * `prefix`.
    */
   async mirror(options: MirrorOptions = {}): Promise<Mirror<Output>> {
-    // The schema is checked first. With an invalid schema the mirror would only report each value, and stay
-    // empty.
+    // Makes sure that the schema is a Standard Schema at all. Otherwise the mirror would open without an
+    // error, report every value as invalid, and stay empty.
     if (typeof this.#schema?.['~standard']?.validate !== 'function')
       throw new TrivetError('invalid-request', 'schema must be a Standard Schema, such as one of zod', {
         field: 'schema',
@@ -397,7 +399,10 @@ export class TypedStore<Input, Output = Input> {
     }
   }
 
-  /** Validates the value and also its JSON, because a later read gets the JSON. */
+  /**
+   * Validates a value, and returns its JSON. The JSON is parsed and validated too, because later reads see
+   * only the JSON, and a value such as a `Date` changes its type there.
+   */
   async #encode(key: string, value: Input): Promise<string> {
     await validate(this.#schema, key, value)
     const text = jsonText(key, value)

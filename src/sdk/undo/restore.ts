@@ -33,8 +33,9 @@ export async function restore(
       .restore(store, { ...query, keys, backupRevision, continued: hasWrittenKeys, cursor }, { signal })
       .catch((error: unknown) => {
         if (!(error instanceof TrivetError) || error.code !== 'request-too-large') throw error
-        // Splits a request that is too large in two, because only the node knows its limit. Any single value
-        // that the store accepts fits into a request.
+        // Only the node knows its size limit for a request. So if it refuses a request as too large, the
+        // client sends each half of the keys separately. If even a single key is too large, the store would
+        // not accept its value either, and the key is skipped.
         if (keys.length > 1) return undefined
         if (error.limit === undefined) throw error
         return {

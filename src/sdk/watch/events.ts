@@ -46,8 +46,9 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): StreamEven
 }
 
 /**
- * Whether a change is the last one of its revision. For the only change of a revision, the node sends no
- * `last` field, and the event's id has no `.N` suffix.
+ * Whether a change is the last one of its revision. If a revision has several changes, their ids are
+ * `REVISION.N`, and the node flags the final one with `last`. The only change of a revision has no flag, and
+ * its id has no `.N`.
  */
 function endsRevision(body: Fields, id: string | undefined): boolean {
   return body['last'] === true || (id !== undefined && !id.includes('.'))

@@ -1,8 +1,8 @@
 // Sets `last` on the last change of each revision that one watch yields.
 //
-// A node flags the last change of a revision among all keys, and a watch may not cover that key. So a change
-// without the flag is deferred until the stream's next event shows whether the watch has more changes in that
-// revision.
+// A node flags the last change of a revision among all keys, and the flagged key may not be one of this
+// watch's keys. So a change without the flag is deferred until the stream's next event shows whether this
+// watch has more changes in that revision.
 
 import { withReaders } from '../entry.ts'
 import type { WatchEvent } from '../types.ts'
@@ -14,8 +14,8 @@ type Delivery = {
   /** Whether the event is for this watch. */
   readonly isWanted: boolean
   /**
-   * Whether the node reports the end of a revision at once. Older nodes take up to 5 s, so the watch does not
-   * wait for their report.
+   * Whether the node reports the end of a revision at once. An older node takes up to 5 s for that. With such
+   * a node, changes are delivered without delay, and a `progress` event marks the end of the revision.
    */
   readonly reportsRevisionEnds: boolean
 }
@@ -45,7 +45,8 @@ export class RevisionEnds {
   }
 
   /**
-   * Processes one event. Must get every event of the stream once and in order, except the keys of a snapshot.
+   * Passes one event of the stream to the watch, at once or after a delay. The caller must pass every event
+   * once and in order, including those for other watches, but not the keys of a snapshot.
    */
   process(event: StreamEvent, { isWanted, reportsRevisionEnds }: Delivery): void {
     const openRevision = this.#openRevision
@@ -57,7 +58,8 @@ export class RevisionEnds {
       const deferredChange = this.#deferredChange
       this.#deferredChange = undefined
       this.#openRevision = undefined
-      // The event is copied, because other watches of the stream share it.
+      // `last` is set on a copy, because the other watches of this stream have the same event object, and for
+      // them it may not be the last.
       if (deferredChange !== undefined)
         this.#emit(
           markLast(
@@ -74,8 +76,8 @@ export class RevisionEnds {
   }
 
   /**
-   * Emits the change that was waiting for the end of its revision, without setting `last`. Call it when a
-   * watch resets or fails.
+   * Emits the deferred change, if there is one, without setting `last`. Call it when a watch resets or fails,
+   * because the end of that change's revision will then never arrive.
    */
   flush(): void {
     if (this.#deferredChange !== undefined) this.#emit(this.#deferredChange)

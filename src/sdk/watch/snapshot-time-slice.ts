@@ -1,14 +1,14 @@
-// Yields to the event loop while a watch reads a snapshot.
+// Yields to the event loop while a watch reads a snapshot of the existing keys.
 //
-// A snapshot that has arrived is decoded in microtasks, key by key. Many snapshots at once would block the
-// process for seconds. The process's other streams and calls would then time out, although their responses
-// wait in the sockets.
+// Keys that have already arrived are decoded in microtasks, which never let the event loop run. With many
+// snapshots at once, that would block the process for seconds. Its other streams and calls would then time
+// out, although their responses are waiting in the sockets.
 
 import { sleep } from '../transport/sleep.ts'
 
 /** How long one stream may decode before it yields. */
 const sliceMs = 1
-/** The clock is read only once for this many keys. */
+/** The number of keys between two readings of the clock. */
 const keysPerClockCheck = 16
 
 export class SnapshotTimeSlice {

@@ -1,8 +1,8 @@
-// Limits the streams that all tabs of an origin keep open to one endpoint.
+// Limits how many watch streams all tabs of a web page keep open to one endpoint.
 //
-// A browser opens at most six HTTP/1.1 connections to a host, for all its tabs together, and a stream
-// occupies one. The tabs count their streams with Web Locks, which the browser frees when a tab ends. They
-// share no data and no token.
+// A browser opens at most six HTTP/1.1 connections to a host, for all its tabs together. Each stream occupies
+// one, so too many streams would block all other requests. The tabs count their streams with Web Locks, which
+// the browser frees when a tab closes. The tabs share no data and no token.
 
 import { isBrowser } from '../runtime.ts'
 
@@ -15,7 +15,10 @@ type LockManager = {
 
 const freeNothing = (): void => {}
 
-/** Resolves with the function that frees the slot, or with undefined if all slots are taken. */
+/**
+ * Reserves one of the streams that the browser's tabs may keep open to this endpoint. Resolves with the
+ * function that frees the reservation, or with undefined if all streams are in use.
+ */
 export async function takeStreamSlot(endpoint: string): Promise<(() => void) | undefined> {
   // Pages that are neither on HTTPS nor on localhost have no Web Locks.
   const locks = isBrowser
@@ -35,7 +38,8 @@ function tryLock(locks: LockManager, name: string): Promise<(() => void) | undef
       .request(name, { ifAvailable: true }, (lock) =>
         lock === null ? resolve(undefined) : new Promise<void>((freeSlot) => resolve(freeSlot)),
       )
-      // The browser refuses all locks in a sandboxed frame, where watches must still work.
+      // In a sandboxed frame the browser refuses every Web Lock. Watches must still work there, so the stream
+      // is allowed without being counted.
       .catch(() => resolve(freeNothing))
   })
 }

@@ -1,5 +1,5 @@
-// The state of one watch: its keys, the position up to which it has all events, and the events that wait for
-// its reader.
+// The state of one watch: its keys, the position up to which it has received all events, and the queue of
+// events that the application (the reader) has not read yet.
 
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
 import { sleep } from '../transport/sleep.ts'
@@ -11,8 +11,8 @@ import { RevisionEnds, type StreamEvent } from './revision-ends.ts'
 const maxQueuedBytes = 4 * 1024 * 1024
 
 /**
- * How long a new watch waits for a write of its client to end. Only Cloudflare Workers need a limit, because
- * there the write of a cancelled request never ends.
+ * How long a new watch waits for its client's concurrent writes to end, in order to choose its starting
+ * revision. Only Cloudflare Workers need a limit, because there the write of a cancelled request never ends.
  */
 const maxWriteWaitMs = hasIsolatedRequests ? 10_000 : Number.POSITIVE_INFINITY
 
@@ -79,8 +79,8 @@ type ServingStream = {
 export class Subscription {
   readonly filter: Filter
   /**
-   * Whether this watch may share a stream with others. False once a shared stream was refused for a lasting
-   * reason, such as the length of its URL.
+   * Whether this watch may share a stream with other watches. It becomes false when a shared stream is
+   * refused, as for a URL that is too long, because the next shared stream would be refused too.
    */
   mayShare = true
   #position: WatchPosition | undefined
@@ -106,8 +106,8 @@ export class Subscription {
   #wakeStream: (() => void) | undefined
   #stream: ServingStream | undefined
   /**
-   * The writes that the client began after this watch: how many are in flight, and the lowest revision of the
-   * finished writes.
+   * Tracks the writes that the client has begun since this watch was created, because the watch must report
+   * them. It has the number of those in flight, and the lowest revision of those that have finished.
    */
   readonly #laterWrites = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
 
@@ -157,8 +157,9 @@ export class Subscription {
   }
 
   /**
-   * Must be called when a stream begins. If a snapshot was interrupted, tells the reader to drop its keys,
-   * because they may have been deleted since.
+   * Must be called before each new stream of this watch is opened. If the previous stream broke during a
+   * snapshot, the reader gets a `reset` event, because the keys that it has received may have been deleted
+   * since.
    */
   begin(): void {
     if (this.#isInSnapshot) this.#push({ type: 'reset' })
@@ -195,9 +196,10 @@ export class Subscription {
   }
 
   /**
-   * Sets the watch's starting position, once its first stream has opened at `revision`. If the client has
-   * written since it created the watch, and the stream begins too late for that write, the position is set
-   * before the write. The method then resolves with true, and the caller must reopen the stream.
+   * Chooses the starting position of a watch that begins "now", after its first stream has opened at
+   * `revision`. The client may have written a key between creating the watch and the opening of the stream.
+   * The stream would miss that write, so the position is then set before the write. Resolves with true in
+   * that case, and the caller must reopen the stream.
    */
   async beginAt(revision: number): Promise<boolean> {
     const deadline = performance.now() + maxWriteWaitMs
@@ -222,8 +224,9 @@ export class Subscription {
       return
     }
     if (this.#position !== undefined && !isAfter(position, this.#position)) {
-      // Drops an event that the reader already has. The exception is a `progress` event at the watch's
-      // current position, because a new watch needs that event.
+      // Drops an event that the reader has already got, as happens when a stream resumes from an earlier
+      // position. A `progress` event at exactly the watch's position is kept, because it tells a new watch
+      // that it has caught up.
       if (event.type !== 'progress' || isAfter(this.#position, position)) return
     }
     this.#position = position
@@ -299,7 +302,8 @@ export class Subscription {
   }
 
   #push(event: WatchEvent): void {
-    // Of several waiting `progress` events only the last one matters.
+    // A new `progress` event replaces an unread `progress` event directly before it, because it reports a
+    // revision that is at least as high.
     if (event.type === 'progress' && this.#queue.at(-1)?.event.type === 'progress') this.#queue.pop()
     const bytes = bytesOf(event)
     this.#queue.push({ event, bytes })

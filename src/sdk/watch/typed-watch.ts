@@ -23,8 +23,8 @@ export function typedWatch<T>(
   view: TypedView<T>,
 ): AsyncIterable<TypedWatchEvent<T>> {
   const typedEvents = convertEvents(events, view)
-  // Runs the generator to its first `yield`. From then on, leaving the loop ends the watch, even if no event
-  // was read.
+  // Starts the generator, and discards the dummy event that it yields first. A generator that has not started
+  // skips its `finally` block, so leaving the loop before the first event would not end the watch.
   void typedEvents.next()
   return typedEvents
 }

@@ -24,8 +24,8 @@ import { takeStreamSlot } from './stream-slots.ts'
 import { type Filter, Subscription, union } from './subscription.ts'
 
 /**
- * After this long a silence the client asks another node, so that a watch resumes within 15 s. The server
- * sends something every 5 s.
+ * If a stream is silent for this long, the client reopens it at another node, so that a watch resumes within
+ * 15 s. A healthy node sends something every 5 s.
  */
 const idleTimeoutMs = 12_000
 const minBackoffMs = 50
@@ -52,7 +52,10 @@ export class StoreWatcher {
   readonly #opener: StreamOpener
   /** The open streams that other watches may join. In Cloudflare Workers, watches do not share streams. */
   readonly #connections = new Set<WatchConnection>()
-  /** The watches that begin "now", until a stream has told them which revision that is. */
+  /**
+   * The watches that should begin at the current revision, while their first stream has not yet told them
+   * that revision.
+   */
   readonly #startingWatches = new Set<Subscription>()
   readonly #onRevision: ((revision: number) => void) | undefined
 
@@ -71,15 +74,16 @@ export class StoreWatcher {
     const subscription = new Subscription(options)
     onBegin?.(() => subscription.refresh())
     const events = this.#events(subscription, options.signal)
-    // Runs the generator to its first `yield`, which cannot fail. From then on, leaving the loop ends the
-    // watch.
+    // Starts the generator, which opens the stream, and discards the dummy event that it yields first. That
+    // step cannot fail. Once the generator has started, leaving the loop runs its `finally` block, which ends
+    // the watch.
     void events.next()
     return events
   }
 
   /**
-   * Records a write that the client has begun, because every watch that was called earlier must report that
-   * write.
+   * Tells the watches that are still starting about a write that the client has just begun. Those watches
+   * were created before the write, so they must report it.
    */
   trackWrite(write: Promise<{ readonly revision: number }>): void {
     for (const subscription of this.#startingWatches) subscription.trackWrite(write)
@@ -97,12 +101,14 @@ export class StoreWatcher {
       if (subscription.startsNow) this.#startingWatches.add(subscription)
       this.#start(subscription)
     }
-    // Listens for the abort here, because the `finally` below runs only if the reader keeps reading.
+    // An abort ends the watch at once. The `finally` block below is not enough for that, because it runs only
+    // when the application asks for the next event.
     signal?.addEventListener('abort', leave, { once: true })
     try {
       yield placeholderEvent
       for (;;) {
-        // A watch whose reader was too slow resumes once the reader has taken the waiting events.
+        // A watch is taken off a shared stream (parked) if the application reads too slowly. It gets a new
+        // stream once the application has read all queued events.
         if (subscription.isParked && subscription.isDrained) this.#start(subscription)
         const event = await subscription.next(signal)
         if ('revision' in event) this.#onRevision?.(event.revision)
@@ -126,7 +132,8 @@ export class StoreWatcher {
   }
 
   /**
-   * Merges a stream that has caught up into another such stream, if one stream can serve the watches of both.
+   * Moves the watches of a stream that has caught up to another caught-up stream, and ends the first stream.
+   * That saves a connection. It does nothing unless one stream can serve all these watches.
    */
   #mergeStream(connection: WatchConnection): void {
     for (const otherConnection of this.#connections) {
@@ -151,14 +158,15 @@ export class StoreWatcher {
 const placeholderEvent: WatchEvent = { type: 'reset' }
 
 /**
- * The abort reason when the client ends a stream itself, to begin a new stream or because no watch is left.
+ * The abort reason with which the client ends a stream on purpose: to open a new stream, or because no watch
+ * is left.
  */
 const reopenReason = Symbol('reopened')
 
 type ConnectionDependencies = {
   /**
-   * Called when a stream for this watch is open, and so includes all later writes. Also called when the watch
-   * fails.
+   * Called when a watch has finished starting, so that it need not track the client's writes any more. That
+   * is when its stream is open, or when it has failed.
    */
   readonly onStarted: (subscription: Subscription) => void
   readonly onCaughtUp: (connection: WatchConnection) => void
@@ -168,8 +176,8 @@ type ConnectionDependencies = {
 /** One stream and the watches that it serves. It is opened again whenever it breaks. */
 class WatchConnection {
   /**
-   * Identifies the secret of the current stream. Only streams with the same secret merge, because a watch
-   * must not get events through another token's grants.
+   * Identifies the secret with which the current stream was opened. Streams are merged only if they have the
+   * same secret, because a watch must not get events through another token's grants.
    */
   caller: object | undefined
   readonly #store: string
@@ -181,7 +189,10 @@ class WatchConnection {
   #requestFilter: Filter | undefined
   /** The position that the current stream has reached. */
   #position: WatchPosition | undefined
-  /** Whether the stream has delivered everything that happened before it began. */
+  /**
+   * Whether the stream has delivered all past events that it was asked for, and now delivers only new
+   * changes.
+   */
   #isCaughtUp = false
   #backoffMs = minBackoffMs
 
@@ -246,8 +257,8 @@ class WatchConnection {
       } finally {
         freeSlot?.()
       }
-      // Moves the endpoint to the end of the order, also if the stream has only fallen silent. Otherwise the
-      // client would ask the same endpoint first again.
+      // The stream has broken or fallen silent, so its endpoint moves to the end of the client's order. A
+      // silent node has not failed any request, and would otherwise be asked first again.
       if (response !== undefined) this.#opener.suspect(response.endpoint)
       if (!this.#requestAborter.signal.aborted) await this.#backOff()
     }
@@ -286,13 +297,15 @@ class WatchConnection {
       if (!subscription.recordOpenStream(storeId)) wasStoreRecreated = true
       this.#deps.onStarted(subscription)
     }
-    // The store was dropped and created again, so its changes do not continue the events that the reader has.
+    // If the store was dropped and created again, the new store's changes do not follow on from the events
+    // that the application has read. So the watches must start again, as when their events were compacted.
     if (wasStoreRecreated) {
       this.#onCompacted()
       this.#reopen()
     }
     const revision = Number(response.headers.get(fieldNames.revision))
-    // The stream begins with the changes after this revision, so the watch can resume from there.
+    // A watch that begins "now" has no position yet. The response's header has the revision after which the
+    // stream begins, and that becomes the position from which the watch can resume.
     if (onlySubscription?.startsNow === true && Number.isSafeInteger(revision)) {
       const wouldMissWrite = await onlySubscription.beginAt(revision)
       if (wouldMissWrite) this.#reopen()
@@ -312,13 +325,13 @@ class WatchConnection {
   ): Promise<'reopen' | 'polled' | 'broken'> {
     if (stream === undefined) throw new TrivetError('internal', `${endpoint} returned a watch without a body`)
     const { signal } = this.#requestAborter
-    // Only nodes that send `Trivet-Store-Id` report the end of a revision at once, because one release added
-    // both.
+    // Tells by the header `Trivet-Store-Id` whether the node reports the end of each revision at once. The
+    // header and that behaviour were added in the same release.
     const reportsRevisionEnds = headers.get(fieldNames.storeId) !== null
     const timeSlice = new SnapshotTimeSlice()
     for await (const event of eventsOf(stream, { idleTimeoutMs: idleTimeoutMs, signal })) {
-      // After an abort, drops the events that are still buffered. A watch that has just joined the stream may
-      // need earlier events first.
+      // Once the stream is aborted, its buffered events must not be delivered. The abort may be for a watch
+      // that has just joined and needs earlier events, which it would then skip.
       signal.throwIfAborted()
       this.#backoffMs = minBackoffMs
       const endReason = this.#endReasonOf(event)
@@ -340,7 +353,8 @@ class WatchConnection {
   #endReasonOf({ event }: ServerSentEvent): 'reopen' | 'broken' | undefined {
     switch (event) {
       case 'revoked':
-        // The token function may have a new secret. If it has none, the next request is refused.
+        // The stream's secret is no longer valid. A token function may have a new secret, so the stream is
+        // reopened. If the function has none, the node refuses that request, and the watch fails.
         if (this.#opener.hasTokenFunction === true) return 'reopen'
         throw new TrivetError(
           'unauthenticated',
@@ -381,8 +395,8 @@ class WatchConnection {
       onlySubscription.reset()
       return
     }
-    // Each watch gets its own stream, because the server may still have the changes for the watches that are
-    // further ahead.
+    // The shared stream began at the position of the watch that is furthest behind. The server may still have
+    // the changes that the other watches need, so each watch tries its own stream.
     for (const subscription of this.release()) this.#deps.restartAlone(subscription)
   }
 
@@ -397,8 +411,8 @@ class WatchConnection {
   }
 
   /**
-   * Gives each watch its own stream after a refusal, because the refusal may concern only one watch, or only
-   * their combination.
+   * Gives each watch its own stream after the node has refused their shared stream. The refusal may concern
+   * only one watch, as with a missing grant, or only their combination, as with a URL that is too long.
    */
   #splitIntoOwnStreams(refusal: unknown): void {
     const isAccessDenied = refusal instanceof TrivetError && refusal.code === 'access-denied'
@@ -426,8 +440,8 @@ class WatchConnection {
   }
 
   /**
-   * Whether the current request was made for several watches. This stays true even if all but one of them
-   * have left since.
+   * Whether the current request covers the keys of more than one watch. That stays true even if all but one
+   * of those watches have left since the request was sent.
    */
   get #isShared(): boolean {
     return (
@@ -441,8 +455,8 @@ class WatchConnection {
   }
 
   /**
-   * Whether the cluster refuses a watch's position as being in the future. The cluster had reached that
-   * position before, so it was lost and bootstrapped again.
+   * Whether the cluster has refused to resume the watches because their position is in its future. An earlier
+   * stream had reached that position, so the cluster must have been lost and bootstrapped again.
    */
   #isAheadOfCluster(error: unknown): boolean {
     const isRefused =
@@ -453,7 +467,8 @@ class WatchConnection {
   #shouldResume(error: unknown): boolean {
     // Resumes only watches whose stream has been open before. A new watch fails with its first error.
     if (![...this.#subscriptions].every(({ isEstablished }) => isEstablished)) return false
-    // An error of a node is a `TrivetError`. Any other error is a broken stream or a bug.
+    // A node's refusal is a `TrivetError`, which says whether it is temporary. Any other error is a broken
+    // connection, which is retried, or a programming error, which is not.
     return error instanceof TrivetError ? error.retryable : !isProgrammingError(error)
   }
 
