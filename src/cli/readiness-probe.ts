@@ -3,7 +3,7 @@
 import http from 'node:http'
 import https from 'node:https'
 import { NotReadyDetails } from '../protocol/diagnosis.ts'
-import { fields, readBySchema } from '../sdk/transport/responses.ts'
+import { readBySchema, requireFields } from '../sdk/transport/responses.ts'
 
 export type Readiness = NotReadyDetails & { readonly isReady: boolean }
 
@@ -53,7 +53,7 @@ async function readReadiness(response: http.IncomingMessage): Promise<Readiness>
       chunks.push(chunk)
     }
     const body: unknown = JSON.parse(Buffer.concat(chunks).toString())
-    return { ...readBySchema(NotReadyDetails, fields(body)), isReady }
+    return { ...readBySchema(NotReadyDetails, requireFields(body)), isReady }
   } catch {
     // The body is not the `/readyz` JSON of this release, so only the status code is used.
     return { isReady }

@@ -8,7 +8,7 @@ import type { LeaseDescription } from '../protocol/leases.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import { pageLimits } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
-import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
+import { type AuditOptions, formatSince, type UsageOptions } from '../sdk/audit.ts'
 import type { Backend, HistoryRequest, PageQuery, RefreshWatch } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/leases/lease.ts'
@@ -16,13 +16,13 @@ import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
 import { idempotencyKeyOf, isWrite, type KeyBounds, type SingleOperation } from '../sdk/operations.ts'
 import {
   type ListedEntry,
-  readSingle,
+  listedEntryToEntry,
+  readSingleResult,
   readTransaction,
   requireCompleteOutcome,
   type SingleResult,
-  type Transaction,
   type TransactionOutcome,
-  withValue,
+  type TransactionRequest,
 } from '../sdk/results.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import type { RestLeases } from '../sdk/transport/leases.ts'
@@ -38,7 +38,7 @@ import type {
   WriteOptions,
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
-import { claimsOf, type OrderOptions } from '../sdk/write-order.ts'
+import { type OrderOptions, writeTargetsOf } from '../sdk/write-order.ts'
 import type { ChangeCaller } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { decodeCursor, encodeCursor } from '../service/cursor.ts'
@@ -135,7 +135,7 @@ export class NodeBackend implements Backend {
     const response = isWrite(operation)
       ? this.#writes.write(operation, call, options)
       : executeSingle(this.#service, call, operation, embeddedDialect)
-    return readSingle(operation, await response)
+    return readSingleResult(operation, await response)
   }
 
   async deleteRange(
@@ -159,17 +159,17 @@ export class NodeBackend implements Backend {
   }
 
   async transact(
-    transaction: Transaction,
+    transaction: TransactionRequest,
     options: WriteOptions & StalenessOptions & OrderOptions,
   ): Promise<TransactionOutcome> {
     const call = this.#serviceCallOf(options)
-    return this.#writes.runInOrder({ claims: claimsOf(transaction), call, options }, () =>
+    return this.#writes.runInOrder({ claims: writeTargetsOf(transaction), call, options }, () =>
       this.#transact(transaction, call, options),
     )
   }
 
   async #transact(
-    transaction: Transaction,
+    transaction: TransactionRequest,
     call: Call,
     options: WriteOptions & StalenessOptions,
   ): Promise<TransactionOutcome> {
@@ -240,7 +240,10 @@ export class NodeBackend implements Backend {
       )
       const lastItem = more ? items.at(-1) : undefined
       const entries = items.map((item) =>
-        withValue({ ...entryHeadOf(item), ...(item.value && { value: new Uint8Array(item.value) }) }),
+        listedEntryToEntry({
+          ...entryHeadOf(item),
+          ...(item.value && { value: new Uint8Array(item.value) }),
+        }),
       )
       return { entries, cursor: lastItem && encodeCursor(cursorScope, lastItem.key), revision }
     } finally {
@@ -295,7 +298,7 @@ export class NodeBackend implements Backend {
     const { auth, audit } = this.#service
     const page = await audit.read(await auth.authorize(this.#serviceCallOf(options)), {
       ...options,
-      since: sinceText(options.since),
+      since: formatSince(options.since),
     })
     // Copy the audit entries, so that the application cannot change objects that the node still uses.
     return {

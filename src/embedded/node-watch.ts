@@ -4,11 +4,16 @@
 import type { WatchEvent as NodeEvent, WatchEnd, WatchStart, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { RefreshWatch } from '../sdk/backend.ts'
-import { withReaders } from '../sdk/entry.ts'
+import { withValueReaders } from '../sdk/entry.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../sdk/types.ts'
-import { formatPosition, isAfter, parsePosition } from '../sdk/watch/position.ts'
-import { markLast, progressEvent, RevisionEnds, type StreamEvent } from '../sdk/watch/revision-ends.ts'
+import { formatPosition, isPositionAfter, parsePosition } from '../sdk/watch/position.ts'
+import {
+  markAsLastOfRevision,
+  progressEvent,
+  RevisionEndMarker,
+  type StreamEvent,
+} from '../sdk/watch/revision-ends.ts'
 import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 import { entryHeadOf, keyText } from './entries.ts'
@@ -59,7 +64,7 @@ class NodeWatch {
   #wasRefreshRequested = false
   /** The events to yield next. */
   readonly #readyEvents: WatchEvent[] = []
-  readonly #revisionEnds = new RevisionEnds((event) => this.#readyEvents.push(event))
+  readonly #revisionEnds = new RevisionEndMarker((event) => this.#readyEvents.push(event))
 
   constructor(service: Service, request: WatchRequest) {
     this.#service = service
@@ -145,11 +150,11 @@ class NodeWatch {
     }
     // Skip an event that lies before the resume position. If a stream resumes in the middle of a revision's
     // events, the node may first send a `progress` event for the previous revision.
-    if (this.#resumePoint.type === 'after' && isAfter(this.#resumePoint.position, event.id)) return
+    if (this.#resumePoint.type === 'after' && isPositionAfter(this.#resumePoint.position, event.id)) return
     this.#resumePoint = { type: 'after', position: event.id }
     const sdkEvent = sdkEventOf(event)
     const isLastOfRevision = event.type !== 'progress' && (event.last || event.id.n === undefined)
-    this.#revisionEnds.process(isLastOfRevision ? markLast(sdkEvent) : sdkEvent, {
+    this.#revisionEnds.process(isLastOfRevision ? markAsLastOfRevision(sdkEvent) : sdkEvent, {
       isWanted: true,
       reportsRevisionEnds: true,
     })
@@ -193,5 +198,5 @@ function sdkEventOf(event: DataEvent): StreamEvent {
   if (value === undefined) throw new Error('a watch with values came without them')
   const metadata = entryHeadOf({ key: event.key, contentType, expires, revision })
   const id = event.id === undefined ? {} : { id: formatPosition(event.id) }
-  return withReaders({ type: 'set', ...metadata, value: new Uint8Array(value), ...id, ...timeAndAuthor })
+  return withValueReaders({ type: 'set', ...metadata, value: new Uint8Array(value), ...id, ...timeAndAuthor })
 }

@@ -8,13 +8,13 @@ import type { SingleOperation } from '../sdk/operations.ts'
 import { abortable } from '../sdk/transport/sleep.ts'
 import { Timeouts } from '../sdk/transport/timeouts.ts'
 import {
-  type Claim,
-  claimOf,
   type OrderOptions,
   OrderWait,
   orderOption,
-  type Place,
+  type PlaceInWriteOrder,
   WriteOrder,
+  type WriteTarget,
+  writeTargetOf,
 } from '../sdk/write-order.ts'
 import type { Idempotency } from '../service/idempotency.ts'
 import type { InputDialect } from '../service/input/input.ts'
@@ -44,7 +44,7 @@ type KeyCall = Call & { readonly idempotency: Idempotency | undefined }
 type WaitingWrite = {
   readonly operation: SingleOperation
   readonly call: KeyCall
-  readonly queuePosition: Place
+  readonly queuePosition: PlaceInWriteOrder
   readonly orderWait: OrderWait
   readonly resolveResponse: (response: Promise<Response>) => void
 }
@@ -62,7 +62,7 @@ export class NodeWrites {
   async write(operation: SingleOperation, call: KeyCall, options: OrderOptions): Promise<Response> {
     call.signal?.throwIfAborted()
     const queuePosition = (options[orderOption] ?? this.writeOrder).enter([
-      claimOf(operation, { isAlone: false }),
+      writeTargetOf(operation, { isAlone: false }),
     ])
     try {
       if (queuePosition.isFirst) return await executeSingle(this.#service, call, operation, embeddedDialect)
@@ -72,7 +72,7 @@ export class NodeWrites {
           onFailure,
         })
         const write: WaitingWrite = { operation, call, queuePosition, orderWait, resolveResponse }
-        queuePosition.carrier = write
+        queuePosition.backendWrite = write
       })
     } finally {
       queuePosition.leave()
@@ -81,7 +81,7 @@ export class NodeWrites {
 
   /** Runs a transaction or a range delete once the earlier writes of its keys have ended. */
   async runInOrder<Result>(
-    { claims, call, options }: { claims: readonly Claim[]; call: Call; options: OrderOptions },
+    { claims, call, options }: { claims: readonly WriteTarget[]; call: Call; options: OrderOptions },
     execute: () => Promise<Result>,
   ): Promise<Result> {
     call.signal?.throwIfAborted()
@@ -98,7 +98,7 @@ export class NodeWrites {
   }
 
   #waitUntilFirst(
-    queuePosition: Place,
+    queuePosition: PlaceInWriteOrder,
     { deadline, signal }: Call,
     callbacks: { readonly onFirst: () => void; readonly onFailure: (error: unknown) => void },
   ): OrderWait {
@@ -177,8 +177,8 @@ function groupOf(first: WaitingWrite): WaitingWrite[] {
  * has already failed or been proposed.
  */
 function nextQueuedWrite({ queuePosition }: WaitingWrite): WaitingWrite | undefined {
-  const { follower } = queuePosition
-  return follower?.onFirst === undefined ? undefined : (follower.carrier as WaitingWrite | undefined)
+  const { nextWrite: follower } = queuePosition
+  return follower?.onFirst === undefined ? undefined : (follower.backendWrite as WaitingWrite | undefined)
 }
 
 function valueBytesOf({ operation }: WaitingWrite): number {

@@ -19,7 +19,7 @@ import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { acquireLease, type Lease } from '../sdk/leases/lease.ts'
 import { checkOptions } from '../sdk/options.ts'
 import { Scope } from '../sdk/scope.ts'
-import { type StoreChanges, settingsRequest } from '../sdk/settings.ts'
+import { type StoreChanges, settingsRequestBody } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
 import {
@@ -234,7 +234,7 @@ export class Node implements AsyncDisposable {
     const { reply } = await this.#service.admin.createStore(caller, {
       name,
       maxValueBytes,
-      ...settingsRequest(settings),
+      ...settingsRequestBody(settings),
     })
     reply.unwrap()
   }
@@ -244,7 +244,7 @@ export class Node implements AsyncDisposable {
     const { as, signal } = checkNodeOptions(options)
     checkOptions('a change of settings', changes)
     const caller = await this.#backend(as).authorizeChange({ signal })
-    const { reply } = await this.#service.admin.updateStore(caller, name, settingsRequest(changes))
+    const { reply } = await this.#service.admin.updateStore(caller, name, settingsRequestBody(changes))
     reply.unwrap()
   }
 

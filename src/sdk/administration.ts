@@ -10,12 +10,12 @@ import type { TokenDescription } from '../protocol/tokens.ts'
 import { TokenList } from '../protocol/tokens.ts'
 import type { Duration } from './duration.ts'
 import { checkUnicode, ttlText } from './operations.ts'
-import { expiryOf } from './results.ts'
-import { type StoreChanges, type StoreSettings, settingsRequest } from './settings.ts'
+import { readExpiryField } from './results.ts'
+import { type StoreChanges, type StoreSettings, settingsRequestBody } from './settings.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { loginPath } from './transport/login.ts'
 import { queryString, storePath } from './transport/paths.ts'
-import { read, readAs, string } from './transport/responses.ts'
+import { parseResponse, parseResponseAs, readString } from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions, Ttl } from './types.ts'
 
@@ -94,28 +94,28 @@ export type UpdatedToken = { readonly name: string; readonly expires?: Date }
 /** `force`: make the change even when the remaining voters are not known to form a quorum. */
 export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
 
-type Send = (request: ApiRequest) => Promise<HttpResponse>
+type SendApiRequest = (request: ApiRequest) => Promise<HttpResponse>
 
 export class Administration {
-  readonly #send: Send
+  readonly #send: SendApiRequest
 
-  constructor(send: Send) {
+  constructor(send: SendApiRequest) {
     this.#send = send
   }
 
   async stores({ signal }: CallOptions): Promise<readonly StoreDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/stores', effect: 'none', signal })
-    return readAs(response, StoreList).stores
+    return parseResponseAs(response, StoreList).stores
   }
 
   async createStore({ name, maxValueBytes, ...settings }: NewStore, { signal }: CallOptions): Promise<void> {
-    const body = { name, ...settingsRequest(settings), maxValueBytes }
+    const body = { name, ...settingsRequestBody(settings), maxValueBytes }
     await this.#send({ ...jsonPost('/v1/stores', body), effect: 'once', signal })
   }
 
   async updateStore(name: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
     await this.#send({
-      ...jsonPost(storePath(name), settingsRequest(changes)),
+      ...jsonPost(storePath(name), settingsRequestBody(changes)),
       method: 'PATCH',
       effect: 'once',
       signal,
@@ -128,7 +128,7 @@ export class Administration {
 
   async tokens({ signal }: CallOptions): Promise<readonly TokenDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/tokens', effect: 'none', signal })
-    return readAs(response, TokenList).tokens
+    return parseResponseAs(response, TokenList).tokens
   }
 
   async mintToken(token: NewToken, { signal }: CallOptions): Promise<MintedToken> {
@@ -138,7 +138,7 @@ export class Administration {
     const ttl = token.ttl === undefined || token.ttl === 'none' ? undefined : ttlText(token.ttl)
     const request = jsonPost('/v1/tokens', { ...token, ttl, secret })
     const response = await this.#send({ ...request, effect: 'once', signal })
-    return { name: token.name, secret, ...read(response, true, expiryOf) }
+    return { name: token.name, secret, ...parseResponse(response, true, readExpiryField) }
   }
 
   async revokeToken(name: string, { signal }: CallOptions): Promise<void> {
@@ -150,7 +150,7 @@ export class Administration {
     const ttl = changes.ttl === undefined ? undefined : ttlText(changes.ttl)
     const request = jsonPost(`/v1/tokens/${encodeURIComponent(name)}`, { ...changes, ttl })
     const response = await this.#send({ ...request, method: 'PATCH', effect: 'once', signal })
-    return { name, ...read(response, true, expiryOf) }
+    return { name, ...parseResponse(response, true, readExpiryField) }
   }
 
   async rotateToken(name: string, { overlap, ttl, signal }: RotateOptions): Promise<RotatedToken> {
@@ -162,51 +162,56 @@ export class Administration {
     // The client does not retry a rotation that may have taken effect (`unguarded`). Only the first response
     // contains the new secret, so a retry could not return that secret.
     const response = await this.#send({ ...jsonPost(path, body), effect: 'unguarded', signal })
-    return read(response, true, (row) => ({
-      name: string(row, 'name'),
-      secret: string(row, 'secret'),
-      ...expiryOf(row),
-      ...(row['tokenExpires'] !== undefined && { tokenExpires: new Date(string(row, 'tokenExpires')) }),
+    return parseResponse(response, true, (row) => ({
+      name: readString(row, 'name'),
+      secret: readString(row, 'secret'),
+      ...readExpiryField(row),
+      ...(row['tokenExpires'] !== undefined && { tokenExpires: new Date(readString(row, 'tokenExpires')) }),
     }))
   }
 
   async explainLogin(rule: string, jwt: string, { signal }: CallOptions): Promise<LoginExplanation> {
     const request = jsonPost(`${loginPath(rule)}/explain`, { jwt })
-    return readAs(await this.#send({ ...request, effect: 'none', signal }), LoginExplanation)
+    return parseResponseAs(await this.#send({ ...request, effect: 'none', signal }), LoginExplanation)
   }
 
   async apps({ signal }: CallOptions): Promise<readonly AppDescription[]> {
     const response = await this.#send({ method: 'GET', path: '/v1/apps', effect: 'none', signal })
-    return readAs(response, AppList).apps
+    return parseResponseAs(response, AppList).apps
   }
 
   async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
     const path = `/v1/apps/${encodeURIComponent(id)}`
-    await this.#send({ ...jsonPost(path, settingsRequest(changes)), method: 'PATCH', effect: 'once', signal })
+    await this.#send({
+      ...jsonPost(path, settingsRequestBody(changes)),
+      method: 'PATCH',
+      effect: 'once',
+      signal,
+    })
   }
 
   async purgeAppHistory(
-    { app, key, ...holder }: AppKey,
+    { app, key, ...userOrBot }: AppKey,
     { signal }: CallOptions,
   ): Promise<{ readonly purged: number }> {
     checkUnicode(key, 'key')
-    const user = 'user' in holder ? holder.user : undefined
-    const bot = 'bot' in holder ? holder.bot : undefined
-    let purged = 0
+    const user = 'user' in userOrBot ? userOrBot.user : undefined
+    const bot = 'bot' in userOrBot ? userOrBot.bot : undefined
+    let purgedCount = 0
     let cursor: string | undefined
     do {
       const path = `/v1/apps/${encodeURIComponent(app)}/history${queryString({ user, bot, key, cursor })}`
       // `effect: 'none'` lets the client always retry this request, as it does a read. That is safe, because
       // purging a key twice does no harm.
-      const purgePage = readAs(
+      const purgePage = parseResponseAs(
         await this.#send({ method: 'DELETE', path, effect: 'none', signal }),
         HistoryPurged,
         true,
       )
-      purged += purgePage.purged
+      purgedCount += purgePage.purged
       cursor = purgePage.cursor
     } while (cursor !== undefined)
-    return { purged }
+    return { purged: purgedCount }
   }
 
   async removeApp(id: string, { signal }: CallOptions): Promise<void> {
@@ -252,7 +257,7 @@ function forceQuery(force: boolean | undefined): string {
 
 /** 256 random bits, in the same form as the server's own secrets. */
 function generateSecret(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(32))
-  const base64 = btoa(String.fromCharCode(...bytes))
+  const randomBytes = crypto.getRandomValues(new Uint8Array(32))
+  const base64 = btoa(String.fromCharCode(...randomBytes))
   return `trv_${base64.replaceAll('+', '-').replaceAll('/', '_').replace(/=+$/, '')}`
 }

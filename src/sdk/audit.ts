@@ -5,7 +5,7 @@ import { AuditPage } from '../protocol/audit.ts'
 import { withOneUnit } from '../protocol/duration.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { queryString } from './transport/paths.ts'
-import { date, type Fields, fields, read, readBySchema } from './transport/responses.ts'
+import { type Fields, parseResponse, readBySchema, readDate, requireFields } from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions } from './types.ts'
 
@@ -23,7 +23,7 @@ export type UsageOptions = CallOptions & { readonly limit?: number | undefined }
  * Formats the option `since` as a query parameter. An invalid `Date` is not refused here: it becomes the text
  * `null`, which the node refuses.
  */
-export function sinceText(since: AuditOptions['since']): string | undefined {
+export function formatSince(since: AuditOptions['since']): string | undefined {
   return since instanceof Date ? String(since.toJSON()) : since && withOneUnit(since)
 }
 
@@ -41,7 +41,7 @@ export function auditRequest({
     by,
     action,
     store,
-    since: sinceText(since),
+    since: formatSince(since),
     before: before?.toString(),
     limit: limit?.toString(),
     consistency,
@@ -50,8 +50,10 @@ export function auditRequest({
 }
 
 export function readAudit(response: HttpResponse): AuditPage {
-  const details = (from: Fields, name: string) => fields(from[name]) as AuditDetails
-  return read(response, false, (body) => readBySchema(AuditPage, body, { time: date, details }))
+  const readDetails = (source: Fields, name: string) => requireFields(source[name]) as AuditDetails
+  return parseResponse(response, false, (body) =>
+    readBySchema(AuditPage, body, { time: readDate, details: readDetails }),
+  )
 }
 
 export function usageRequest({ limit, signal }: UsageOptions): ApiRequest {

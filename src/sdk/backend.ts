@@ -8,7 +8,7 @@ import type { RenewalOptions } from './leases/keep-alive.ts'
 import type { LeaseBackend } from './leases/lease.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { KeyBounds, SingleOperation } from './operations.ts'
-import type { ListedEntry, SingleResult, Transaction, TransactionOutcome } from './results.ts'
+import type { ListedEntry, SingleResult, TransactionOutcome, TransactionRequest } from './results.ts'
 import type { Fields } from './transport/responses.ts'
 import type {
   CallOptions,
@@ -22,7 +22,7 @@ import type {
   WriteOptions,
 } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
-import type { Order } from './write-order.ts'
+import type { WriteOrdering } from './write-order.ts'
 
 /**
  * The options of a listing. A backend may yield more than `limit` keys, so the caller must stop reading at
@@ -60,7 +60,7 @@ export type BackendClient = {
    * Keeps the client's writes of each key in the order of their calls. The internal option `orderOption`
    * replaces this ordering for one write.
    */
-  readonly order: Order
+  readonly order: WriteOrdering
 }
 
 /**
@@ -78,7 +78,10 @@ export interface Backend {
   ): Promise<SingleResult<O>>
   deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted>
   /** `maxStale` applies only to a transaction without writes. */
-  transact(transaction: Transaction, options: WriteOptions & StalenessOptions): Promise<TransactionOutcome>
+  transact(
+    transaction: TransactionRequest,
+    options: WriteOptions & StalenessOptions,
+  ): Promise<TransactionOutcome>
   /** Yields the keys of a range. All keys and values are from one revision. */
   list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
   page(store: string, query: PageQuery): Promise<Page>

@@ -21,7 +21,7 @@ export type RetryOptions = CallOptions & {
 export type AttemptOutcome<Result> =
   { readonly type: 'done'; readonly result: Result } | { readonly type: 'conflict'; readonly key: string }
 
-type ConflictRetry<Result> = {
+type RetriedWrite<Result> = {
   readonly scope: Scope
   /** The `keyId` of the contended key, if it is known before the first attempt. */
   readonly key?: string
@@ -41,13 +41,13 @@ const maxPauseInAttemptDurations = 32
  * Caps the backoff after a conflict in milliseconds. The cap is low, because a caller that has just succeeded
  * does not pause at all, and would keep winning against a caller with long pauses.
  */
-const maxPauseMs = 500
+const maxBackoffMs = 500
 /**
  * The callers of one client that update the same key run one after the other. A caller waits at most this
  * long for the previous caller. The limit is needed because the previous caller's function may hang, or may
  * itself update the key, which would deadlock.
  */
-const maxSlotWaitMs = 500
+const maxPreviousCallerWaitMs = 500
 /** The longest delay of `setTimeout`. A timer with a longer delay fires at once. */
 const maxTimerMs = 2 ** 31 - 1
 
@@ -58,7 +58,7 @@ export function keyId({ store, key }: { readonly store: string; readonly key: st
 
 /** Rejects with the error of an attempt, with the signal's reason, or with `deadline-exceeded`. */
 export async function retryConflicts<Result>(
-  { scope, key, attempt }: ConflictRetry<Result>,
+  { scope, key, attempt }: RetriedWrite<Result>,
   options: RetryOptions,
 ): Promise<Result> {
   options.signal?.throwIfAborted()
@@ -69,25 +69,25 @@ export async function retryConflicts<Result>(
   const timer = setTimeout(() => aborter.abort(timeoutError(timeoutMs, conflictCount)), timeoutMs)
   const onAbort = () => aborter.abort(options.signal?.reason)
   options.signal?.addEventListener('abort', onAbort)
-  let slot = key === undefined ? undefined : takeSlot(scope.root, key)
+  let queueEntry = key === undefined ? undefined : joinKeyQueue(scope.root, key)
   try {
     for (;;) {
-      if (slot?.started !== undefined) await abortable(slot.started, signal)
+      if (queueEntry?.started !== undefined) await abortable(queueEntry.started, signal)
       scope.throwIfClosed()
-      const start = performance.now()
+      const attemptStartedAt = performance.now()
       const outcome = await attempt(signal)
       if (outcome.type === 'done') return outcome.result
       conflictCount += 1
-      const attemptMs = Math.max(1, performance.now() - start)
+      const attemptMs = Math.max(1, performance.now() - attemptStartedAt)
       const longestPauseMs = Math.min(
-        maxPauseMs,
+        maxBackoffMs,
         attemptMs * Math.min(2 ** (conflictCount - 1), maxPauseInAttemptDurations),
       )
-      slot ??= takeSlot(scope.root, outcome.key)
+      queueEntry ??= joinKeyQueue(scope.root, outcome.key)
       await sleep(Math.random() * longestPauseMs, signal)
     }
   } finally {
-    slot?.end()
+    queueEntry?.end()
     clearTimeout(timer)
     options.signal?.removeEventListener('abort', onAbort)
   }
@@ -101,7 +101,7 @@ function timeoutError(timeoutMs: number, conflictCount: number): TrivetError {
   )
 }
 
-type Slot = {
+type KeyQueueEntry = {
   /**
    * Resolves when the previous caller has finished or has taken too long, so that this caller may begin.
    * Undefined if there is no previous caller.
@@ -115,35 +115,35 @@ type Slot = {
  * For each client and key, the last entry in the queue of callers that update the key. A new caller waits for
  * that entry, and then replaces it here.
  */
-const newestSlotsByClient = new WeakMap<Scope, Map<string, Slot>>()
+const lastQueueEntriesByClient = new WeakMap<Scope, Map<string, KeyQueueEntry>>()
 
 /**
  * Adds a caller to its client's queue for a key. The callers run one after the other, because only one of
  * several simultaneous updates of a key can succeed. Returns undefined in Cloudflare Workers, where callers
  * must not wait for each other.
  */
-function takeSlot(client: Scope, key: string): Slot | undefined {
+function joinKeyQueue(clientScope: Scope, key: string): KeyQueueEntry | undefined {
   if (hasIsolatedRequests) return undefined
-  const slots = newestSlotsByClient.get(client) ?? new Map<string, Slot>()
-  newestSlotsByClient.set(client, slots)
-  const previousSlot = slots.get(key)
+  const lastEntryByKey = lastQueueEntriesByClient.get(clientScope) ?? new Map<string, KeyQueueEntry>()
+  lastQueueEntriesByClient.set(clientScope, lastEntryByKey)
+  const previousEntry = lastEntryByKey.get(key)
   const { promise: ended, resolve } = withResolvers<void>()
-  const slot: Slot = {
-    started: previousSlot && waitForSlot(previousSlot),
+  const queueEntry: KeyQueueEntry = {
+    started: previousEntry && waitForPreviousCaller(previousEntry),
     ended,
     end() {
       resolve()
-      if (slots.get(key) === slot) slots.delete(key)
+      if (lastEntryByKey.get(key) === queueEntry) lastEntryByKey.delete(key)
     },
   }
-  slots.set(key, slot)
-  return slot
+  lastEntryByKey.set(key, queueEntry)
+  return queueEntry
 }
 
-async function waitForSlot({ started, ended }: Slot): Promise<void> {
+async function waitForPreviousCaller({ started, ended }: KeyQueueEntry): Promise<void> {
   await started
   const waitTimeout = withResolvers<void>()
-  const timer = setTimeout(waitTimeout.resolve, maxSlotWaitMs)
+  const timer = setTimeout(waitTimeout.resolve, maxPreviousCallerWaitMs)
   await Promise.race([ended, waitTimeout.promise])
   clearTimeout(timer)
 }

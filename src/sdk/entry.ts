@@ -13,12 +13,12 @@ export type ValueReaders = {
 
 type KeyAndValue = { readonly key: string; readonly value: Uint8Array }
 
-const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const utf8Decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /** Throws a `TypeError` when the value is not UTF-8. */
 export function textOf({ key, value }: KeyAndValue): string {
   try {
-    return utf8.decode(value)
+    return utf8Decoder.decode(value)
   } catch (cause) {
     throw new TypeError(`The value of ${JSON.stringify(key)} is not UTF-8; read it with get`, { cause })
   }
@@ -49,7 +49,7 @@ const jsonProperty = { value: json, writable: true, configurable: true }
  * Adds `text()` and `json()` to the object, and returns it. The methods are non-enumerable own properties, so
  * that the object still compares, clones and serializes like a plain object.
  */
-export function withReaders<const Data extends KeyAndValue>(data: Data): Data & ValueReaders {
+export function withValueReaders<const Data extends KeyAndValue>(data: Data): Data & ValueReaders {
   Object.defineProperty(data, 'text', textProperty)
   return Object.defineProperty(data, 'json', jsonProperty) as Data & ValueReaders
 }

@@ -26,11 +26,11 @@ export const nodeRevisionByError = new WeakMap<TrivetError, number>()
  * matches the messages that JavaScript engines and web APIs use for programming errors. Network failures
  * cannot be matched instead, because their messages differ by runtime and language.
  */
-const bugMessagePattern =
+const programmingErrorPattern =
   /is not (a function|a constructor|an object|(async )?iterable)|^cannot (read|set|assign|convert|destructure|mix|use|add) |^can't access|is (undefined|null|locked|unusable)|^assignment to|illegal invocation|^failed to (execute|construct|parse)|invalid (header|url)/i
 
 /** Matches the messages of the plain errors that Cloudflare's workerd throws when it is used wrongly. */
-const misuseMessagePattern = /^Disallowed operation|^Cannot perform I\/O|is not implemented/
+const workerdMisusePattern = /^Disallowed operation|^Cannot perform I\/O|is not implemented/
 
 /**
  * Whether an error of `fetch` or of a stream is a bug or a missing feature of the runtime. Such an error is
@@ -41,6 +41,6 @@ export function isProgrammingError(error: unknown): boolean {
   const { name, message, cause } = error as Error
   const code: unknown = Object(error).code ?? Object(cause).code
   if (typeof code === 'string') return /^(UND_)?ERR_INVALID_(ARG|URL|CHAR|HTTP_TOKEN|THIS)/.test(code)
-  if (name === 'TypeError') return bugMessagePattern.test(message) || misuseMessagePattern.test(message)
-  return name === 'ReferenceError' || name === 'RangeError' || misuseMessagePattern.test(message)
+  if (name === 'TypeError') return programmingErrorPattern.test(message) || workerdMisusePattern.test(message)
+  return name === 'ReferenceError' || name === 'RangeError' || workerdMisusePattern.test(message)
 }

@@ -13,8 +13,8 @@ import type { Backend } from './backend.ts'
 import type { ChangedKey, ChangedKeysOptions, HistoryChange, HistoryOptions } from './history-types.ts'
 import { checkLimit } from './levels.ts'
 import { checkUnicode } from './operations.ts'
-import { expiryOf, fromBase64 } from './results.ts'
-import { date, type Fields, readBySchema, string } from './transport/responses.ts'
+import { fromBase64, readExpiryField } from './results.ts'
+import { type Fields, readBySchema, readDate, readString } from './transport/responses.ts'
 import type { Bytes, CallOptions, PointInTime } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
 
@@ -40,13 +40,13 @@ export function millisecondsAgoOf(point: PointInTime | undefined): number | unde
  * records its changes in cluster time.
  */
 export async function resolvePoint(
-  clock: Pick<UndoBackend, 'timeAgo'>,
+  backend: Pick<UndoBackend, 'timeAgo'>,
   store: string,
   point: PointInTime | undefined,
   { signal }: CallOptions,
 ): Promise<PointInTime | undefined> {
   const agoMs = millisecondsAgoOf(point)
-  return agoMs === undefined ? point : new Date(await clock.timeAgo(store, agoMs, { signal }))
+  return agoMs === undefined ? point : new Date(await backend.timeAgo(store, agoMs, { signal }))
 }
 
 export async function* readHistory(
@@ -57,9 +57,9 @@ export async function* readHistory(
   const { order } = options
   if (order !== undefined && order !== 'newest' && order !== 'oldest')
     throw new TrivetError('invalid-request', 'order must be newest or oldest', { field: 'order' })
-  const selection = await selectionOf(backend, store, options)
+  const selectionParameters = await selectionParametersOf(backend, store, options)
   const to = formatPoint(await resolvePoint(backend.undo, store, options.to, options), 'to')
-  const parameters = { ...selection, to, order }
+  const parameters = { ...selectionParameters, to, order }
   yield* readPages(options.limit, (page) =>
     backend.history({ type: 'changes', store, parameters: { ...parameters, ...page } }, options, (body) => {
       const { changes, cursor } = readBySchema(HistoryPage, body, fieldReaders)
@@ -73,7 +73,7 @@ export async function* readChangedKeys(
   store: string,
   options: ChangedKeysOptions,
 ): AsyncGenerator<ChangedKey, void> {
-  const parameters = { ...(await selectionOf(backend, store, options)), deleted: options.deleted }
+  const parameters = { ...(await selectionParametersOf(backend, store, options)), deleted: options.deleted }
   yield* readPages(options.limit, (page) =>
     backend.history(
       { type: 'changedKeys', store, parameters: { ...parameters, ...page } },
@@ -98,14 +98,14 @@ export async function purgeHistory(
       return { items: [purgePage.purged], cursor: purgePage.cursor }
     }),
   )
-  let purged = 0
-  for await (const count of purgedCounts) purged += count
-  return { purged }
+  let purgedCount = 0
+  for await (const pagePurgedCount of purgedCounts) purgedCount += pagePurgedCount
+  return { purged: purgedCount }
 }
 
 async function* readPages<Item>(
   limit: number | undefined,
-  read: (
+  readPage: (
     page: HistoryParameters,
   ) => Promise<{ readonly items: readonly Item[]; readonly cursor: string | undefined }>,
 ): AsyncGenerator<Item, void> {
@@ -113,14 +113,14 @@ async function* readPages<Item>(
   let remainingItems = limit ?? Number.POSITIVE_INFINITY
   let cursor: string | undefined
   do {
-    const page = await read({ limit: Math.min(remainingItems, historyLimits.max), cursor })
+    const page = await readPage({ limit: Math.min(remainingItems, historyLimits.max), cursor })
     yield* page.items
     remainingItems -= page.items.length
     cursor = page.cursor
   } while (cursor !== undefined && remainingItems > 0)
 }
 
-async function selectionOf(
+async function selectionParametersOf(
   backend: Backend,
   store: string,
   options: HistoryOptions,
@@ -134,23 +134,23 @@ async function selectionOf(
 
 /** Converts the fields whose type in the SDK differs from their JSON, such as times and bytes. */
 const fieldReaders = {
-  time: date,
-  expires: (from: Fields) => expiryOf(from).expires,
+  time: readDate,
+  expires: (from: Fields) => readExpiryField(from).expires,
   value: readValue,
   leased: readFlag,
   purged: readFlag,
   changedByOthers: readFlag,
 }
 
-function readFlag(from: Fields, name: string): true | undefined {
-  return from[name] === true || undefined
+function readFlag(source: Fields, name: string): true | undefined {
+  return source[name] === true || undefined
 }
 
 /**
  * Reads a value, which is base64 from REST and bytes from an embedded node. The bytes are copied, because
  * they are a view into a larger database row.
  */
-function readValue(from: Fields, name: string): Bytes {
-  const value = from[name]
-  return value instanceof Uint8Array ? new Uint8Array(value) : fromBase64(string(from, name))
+function readValue(source: Fields, name: string): Bytes {
+  const value = source[name]
+  return value instanceof Uint8Array ? new Uint8Array(value) : fromBase64(readString(source, name))
 }

@@ -2,14 +2,14 @@
 
 import { conditionFailed } from '../protocol/errors.ts'
 import type { Backend } from './backend.ts'
-import { type Conditions, check, type IncrementOperation, op } from './operations.ts'
+import { check, type IncrementOperation, op, type WriteConditions } from './operations.ts'
 import { ForgottenReads, type TransactionOutcome } from './results.ts'
 import type { Increment, WriteOptions } from './types.ts'
 
 /** Like a plain increment, rejects with `condition-failed` if `ifRevision` or `ifAbsent` is not met. */
 export async function incrementDetailed(
   backend: Backend,
-  { ifRevision, ifAbsent, ...operation }: IncrementOperation & Conditions,
+  { ifRevision, ifAbsent, ...operation }: IncrementOperation & WriteConditions,
   options: WriteOptions,
 ): Promise<Increment> {
   const { store, key } = operation

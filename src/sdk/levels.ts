@@ -33,10 +33,10 @@ export function checkDelimiter<Options extends LevelOptions>(options: Options): 
   return options
 }
 
-/** Throws `invalid-request` unless the limit is absent or a whole number from 1 to `max`. */
-export function checkLimit(limit: number | undefined, max = Number.MAX_SAFE_INTEGER): void {
-  if (limit === undefined || (Number.isInteger(limit) && limit >= 1 && limit <= max)) return
-  const rangeText = max === Number.MAX_SAFE_INTEGER ? 'of at least 1' : `from 1 to ${max}`
+/** Throws `invalid-request` unless the limit is absent or a whole number from 1 to `maxLimit`. */
+export function checkLimit(limit: number | undefined, maxLimit = Number.MAX_SAFE_INTEGER): void {
+  if (limit === undefined || (Number.isInteger(limit) && limit >= 1 && limit <= maxLimit)) return
+  const rangeText = maxLimit === Number.MAX_SAFE_INTEGER ? 'of at least 1' : `from 1 to ${maxLimit}`
   throw new TrivetError('invalid-request', `limit must be a whole number ${rangeText}`, { field: 'limit' })
 }
 

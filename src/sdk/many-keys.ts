@@ -19,7 +19,7 @@ import {
   setOperation,
 } from './operations.ts'
 import { checkOptions } from './options.ts'
-import type { BareEntry, OperationResult } from './results.ts'
+import type { EntryWithoutReaders, OperationResult } from './results.ts'
 import type {
   CallOptions,
   ContentOptions,
@@ -30,14 +30,20 @@ import type {
   ReadOptions,
   Value,
 } from './types.ts'
-import { claimOf, inOrder, type OrderOptions, orderOption, type Place } from './write-order.ts'
+import {
+  type OrderOptions,
+  orderOption,
+  type PlaceInWriteOrder,
+  runInWriteOrder,
+  writeTargetOf,
+} from './write-order.ts'
 
-export type ManyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
+export type MultiKeyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
 
 /** `revision` is the highest revision of the writes, or 0 if there was no write. */
-export type ManyResult = {
+export type MultiKeyResult = {
   readonly revision: number
-  readonly results: readonly OperationResult<BareEntry>[]
+  readonly results: readonly OperationResult<EntryWithoutReaders>[]
 }
 
 /**
@@ -49,9 +55,9 @@ const maxGroupBytes = 8 * 1024 * 1024
 /** Executes the operations as one transaction, unless `atomic` is false. */
 export async function executeMany(
   backend: Backend,
-  operations: readonly ManyOperation[],
+  operations: readonly MultiKeyOperation[],
   options: DeleteManyOptions & ReadOptions,
-): Promise<ManyResult> {
+): Promise<MultiKeyResult> {
   // A read with `at` needs no transaction. All its keys are read at the same past point anyway, and the past
   // does not change.
   const execute = isAtomic(options) && options.at === undefined ? executeAtomically : executeSeparately
@@ -74,7 +80,7 @@ export function setOperations(
   defaults: ContentOptions,
 ): SetOperation[] {
   return Array.from(requireList(entries, 'entries'), (entry) => {
-    if (isPair(entry)) return setOperation(store, entry[0], entry[1], defaults)
+    if (isKeyValuePair(entry)) return setOperation(store, entry[0], entry[1], defaults)
     checkOptions('an entry of setMany', entry)
     const { ttl, expires, lease } = hasExpiry(entry) ? entry : defaults
     const contentType = entry.contentType ?? defaults.contentType
@@ -82,7 +88,7 @@ export function setOperations(
   })
 }
 
-function isPair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
+function isKeyValuePair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
   return Array.isArray(entry)
 }
 
@@ -93,28 +99,30 @@ function isPair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
  */
 async function executeSeparately(
   backend: Backend,
-  operations: readonly ManyOperation[],
+  operations: readonly MultiKeyOperation[],
   options: OrderOptions,
-): Promise<ManyResult> {
-  const groups = [...groupsOf(operations)]
-  const places = groups.length > 1 ? reserveOrderPlaces(backend, groups, options) : []
+): Promise<MultiKeyResult> {
+  const groups = [...splitIntoGroups(operations)]
+  const reservedPlaces = groups.length > 1 ? reserveOrderPlaces(backend, groups, options) : []
   let revision = 0
-  const results: OperationResult<BareEntry>[] = []
+  const results: OperationResult<EntryWithoutReaders>[] = []
   try {
-    for (const [at, group] of groups.entries()) {
+    for (const [index, group] of groups.entries()) {
       // Starts all operations of the group at once, so that the backend can combine them into batch requests
       // (`batcher.ts`).
-      const run = (orderedOptions: CallOptions) =>
+      const runGroup = (orderedOptions: CallOptions) =>
         Promise.allSettled(group.map((operation) => backend.run(operation, orderedOptions)))
-      const place = places[at]
-      for (const settled of await (place === undefined ? run(options) : inOrder(place, options, run))) {
-        if (settled.status === 'rejected') throw settled.reason
-        revision = Math.max(revision, settled.value.revision)
-        results.push(settled.value)
+      const place = reservedPlaces[index]
+      for (const outcome of await (place === undefined
+        ? runGroup(options)
+        : runInWriteOrder(place, options, runGroup))) {
+        if (outcome.status === 'rejected') throw outcome.reason
+        revision = Math.max(revision, outcome.value.revision)
+        results.push(outcome.value)
       }
     }
   } finally {
-    for (const place of places) place.leave()
+    for (const place of reservedPlaces) place.leave()
   }
   return { revision, results }
 }
@@ -125,12 +133,12 @@ async function executeSeparately(
  */
 function reserveOrderPlaces(
   backend: Backend,
-  groups: readonly (readonly ManyOperation[])[],
+  groups: readonly (readonly MultiKeyOperation[])[],
   options: OrderOptions,
-): Place[] {
+): PlaceInWriteOrder[] {
   const order = options[orderOption] ?? backend.client.order
   return groups.map((group) =>
-    order.enter(group.filter(isWrite).map((operation) => claimOf(operation, { isAlone: true }))),
+    order.enter(group.filter(isWrite).map((operation) => writeTargetOf(operation, { isAlone: true }))),
   )
 }
 
@@ -140,9 +148,9 @@ function reserveOrderPlaces(
  */
 async function executeAtomically(
   backend: Backend,
-  operations: readonly ManyOperation[],
+  operations: readonly MultiKeyOperation[],
   options: CallOptions,
-): Promise<ManyResult> {
+): Promise<MultiKeyResult> {
   const { operations: limit } = operationLimits
   if (operations.length <= limit) {
     return backend.transact({ conditions: [], onSuccess: operations, onFailure: [] }, options)
@@ -175,7 +183,7 @@ export async function deleteRange(
   if (isAtomic({ atomic, idempotencyKey }))
     return backend.deleteRange(store, bounds, { signal, idempotencyKey })
   const place = backend.client.order.enter([{ type: 'range', store, bounds }])
-  return inOrder(place, { signal }, (orderedOptions) =>
+  return runInWriteOrder(place, { signal }, (orderedOptions) =>
     deleteRangeNonAtomic(backend, { store, ...bounds }, orderedOptions),
   )
 }
@@ -228,27 +236,27 @@ export async function deleteRangeNonAtomic(
     keysPerPart = Math.ceil((error.limit ?? defaultMaxRangeKeys) / 2)
   }
   const partStartKeys: string[] = []
-  let count = 0
+  let listedKeyCount = 0
   for await (const { key } of backend.list(store, { ...bounds, values: false, ...options })) {
-    if (count % keysPerPart === 0) partStartKeys.push(key)
-    count += 1
+    if (listedKeyCount % keysPerPart === 0) partStartKeys.push(key)
+    listedKeyCount += 1
   }
   // The node has refused the range as too large, but the listing has found too few keys to split it, because
   // keys were deleted or have expired. The same range delete might be refused again without end, so the keys
   // are deleted one by one.
   if (partStartKeys.length <= 1) return deleteKeyByKey(backend, store, { ...bounds, ...options })
   let revision = 0
-  let deleted = 0
-  for (const [at, start] of partStartKeys.entries()) {
+  let deletedCount = 0
+  for (const [index, start] of partStartKeys.entries()) {
     const deleteResult = await deleteRangeNonAtomic(
       backend,
-      { store, ...bounds, start, end: partStartKeys[at + 1] ?? bounds.end },
+      { store, ...bounds, start, end: partStartKeys[index + 1] ?? bounds.end },
       options,
     )
     revision = Math.max(revision, deleteResult.revision)
-    deleted += deleteResult.deleted
+    deletedCount += deleteResult.deleted
   }
-  return { revision, deleted }
+  return { revision, deleted: deletedCount }
 }
 
 /** Lists the keys and deletes them one by one. Keys that are written meanwhile may stay. */
@@ -258,12 +266,12 @@ async function deleteKeyByKey(
   { prefix, start, end, ...options }: KeyBounds & CallOptions,
 ): Promise<RangeDeleted> {
   let revision = 0
-  let deleted = 0
+  let deletedCount = 0
   let group: DeleteOperation[] = []
   const deleteGroup = async () => {
     const deleteResult = await executeSeparately(backend, group, options)
     revision = Math.max(revision, deleteResult.revision)
-    deleted += deleteResult.results.filter((result) => result.op === 'delete' && result.deleted).length
+    deletedCount += deleteResult.results.filter((result) => result.op === 'delete' && result.deleted).length
     group = []
   }
   for await (const { key } of backend.list(store, { prefix, start, end, values: false, ...options })) {
@@ -271,24 +279,24 @@ async function deleteKeyByKey(
     if (group.length === operationLimits.operations) await deleteGroup()
   }
   await deleteGroup()
-  return { revision, deleted }
+  return { revision, deleted: deletedCount }
 }
 
-function* groupsOf(operations: readonly ManyOperation[]): Generator<readonly ManyOperation[]> {
-  let group: ManyOperation[] = []
-  let bytes = 0
+function* splitIntoGroups(operations: readonly MultiKeyOperation[]): Generator<readonly MultiKeyOperation[]> {
+  let group: MultiKeyOperation[] = []
+  let groupBytes = 0
   for (const operation of operations) {
     const valueBytes = operation.op === 'set' ? operation.value.length : 0
     if (
       group.length === operationLimits.operations ||
-      (group.length > 0 && bytes + valueBytes > maxGroupBytes)
+      (group.length > 0 && groupBytes + valueBytes > maxGroupBytes)
     ) {
       yield group
       group = []
-      bytes = 0
+      groupBytes = 0
     }
     group.push(operation)
-    bytes += valueBytes
+    groupBytes += valueBytes
   }
   if (group.length > 0) yield group
 }

@@ -7,7 +7,7 @@ import { checkedSecret } from '../protocol/secret.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { anySignal } from './runtime.ts'
 import { clientHeaders, type Fetch } from './transport/exchange.ts'
-import { classifyFailure, unknownOutcome } from './transport/retry-rules.ts'
+import { classifyFailure, unknownOutcomeError } from './transport/retry-rules.ts'
 
 /**
  * The fields of a call's context that this client needs. Mattermost sends the context to an app with every
@@ -65,14 +65,14 @@ export class AppClient {
 
   /** A client for the bot's keys. Throws `unauthenticated` when the context has no token of the bot. */
   static asBot(context: CallContext, options: AppClientOptions = {}): AppClient {
-    return new AppClient(context, tokenOf(context, 'bot_access_token'), options)
+    return new AppClient(context, requireTokenInContext(context, 'bot_access_token'), options)
   }
 
   /**
    * A client for the acting user's keys. Throws `unauthenticated` when the context has no token of the user.
    */
   static asActingUser(context: CallContext, options: AppClientOptions = {}): AppClient {
-    return new AppClient(context, tokenOf(context, 'acting_user_access_token'), options)
+    return new AppClient(context, requireTokenInContext(context, 'acting_user_access_token'), options)
   }
 
   /**
@@ -84,9 +84,9 @@ export class AppClient {
     const body: string | undefined = JSON.stringify(value)
     if (body === undefined) throw new TrivetError('invalid-request', 'The value must be serializable as JSON')
     const response = await this.#call('POST', keyUrl(this.#baseUrl, prefix, key), { ...options, body })
-    const changed = parseBody(response, true)
-    if (typeof changed === 'object' && changed !== null && 'changed' in changed) {
-      if (typeof changed.changed === 'boolean') return changed.changed
+    const responseBody = parseBody(response, true)
+    if (typeof responseBody === 'object' && responseBody !== null && 'changed' in responseBody) {
+      if (typeof responseBody.changed === 'boolean') return responseBody.changed
     }
     throw invalidBodyError(response, true)
   }
@@ -114,7 +114,7 @@ export class AppClient {
     { body, signal }: AppCallOptions & { readonly body?: string },
   ): Promise<AppResponse> {
     signal?.throwIfAborted()
-    const timeout = AbortSignal.timeout(this.#timeoutMs)
+    const timeoutSignal = AbortSignal.timeout(this.#timeoutMs)
     const init: RequestInit = {
       method,
       headers: {
@@ -123,7 +123,7 @@ export class AppClient {
         ...(body === undefined ? {} : { 'Content-Type': 'application/json' }),
       },
       ...(body === undefined ? {} : { body }),
-      signal: anySignal(timeout, signal),
+      signal: anySignal(timeoutSignal, signal),
       // Refuses redirects, because `fetch` would drop the token for another host, and would turn a POST into
       // a GET.
       redirect: 'error',
@@ -154,7 +154,10 @@ type AppResponse = {
   readonly text: string
 }
 
-function tokenOf(context: CallContext, name: 'bot_access_token' | 'acting_user_access_token'): string {
+function requireTokenInContext(
+  context: CallContext,
+  name: 'bot_access_token' | 'acting_user_access_token',
+): string {
   const token = context[name]
   if (token !== undefined && token !== '') return checkedSecret(token, name)
   throw new TrivetError(
@@ -165,9 +168,9 @@ function tokenOf(context: CallContext, name: 'bot_access_token' | 'acting_user_a
 }
 
 /** Throws `invalid-key` for a key or prefix that cannot be one segment of a URL. */
-function keyUrl(base: string, prefix: string, key: string): string {
+function keyUrl(baseUrl: string, prefix: string, key: string): string {
   const segments = prefix === '' ? [key] : [prefix, key]
-  return [base, ...segments.map(encodeSegment)].join('/')
+  return [baseUrl, ...segments.map(encodeSegment)].join('/')
 }
 
 function encodeSegment(segment: string): string {
@@ -201,12 +204,12 @@ function errorOfResponse({ status, code, text }: AppResponse, isWrite: boolean):
   const detail = text.trim() === '' ? `The server returned status ${status}` : text.trim()
   const knownCode = isErrorCode(code) ? code : undefined
   if (isWrite && (knownCode === undefined ? status >= 500 : knownCode === 'internal'))
-    return unknownOutcome(detail)
+    return unknownOutcomeError(detail)
   const fallbackCode = codesByStatus[status] ?? (status >= 500 ? 'internal' : 'invalid-request')
   return new TrivetError(knownCode ?? fallbackCode, detail)
 }
 
 function invalidBodyError({ status }: AppResponse, isWrite: boolean, cause?: unknown): TrivetError {
   const detail = `The server returned status ${status} with an invalid body`
-  return isWrite ? unknownOutcome(detail, cause) : new TrivetError('internal', detail, { cause })
+  return isWrite ? unknownOutcomeError(detail, cause) : new TrivetError('internal', detail, { cause })
 }

@@ -15,7 +15,7 @@ type KeyAddress = { readonly store: string; readonly key: string }
 export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
 
 /** The conditions of a single write. A transaction has `TransactionCondition`s instead. */
-export type Conditions = { readonly ifRevision?: number; readonly ifAbsent?: true }
+export type WriteConditions = { readonly ifRevision?: number; readonly ifAbsent?: true }
 
 type ExpiryOptions = Omit<ContentOptions, 'contentType'>
 
@@ -59,7 +59,7 @@ export type Operation =
   | DeletePrefixOperation
 
 /** The operations that can be sent alone, or in a batch with unrelated ones. */
-export type SingleOperation = Exclude<Operation, HeadOperation | DeletePrefixOperation> & Conditions
+export type SingleOperation = Exclude<Operation, HeadOperation | DeletePrefixOperation> & WriteConditions
 
 /** A condition of a transaction. If all conditions are met, `onSuccess` runs, and otherwise `onFailure`. */
 export type TransactionCondition = KeyAddress &
@@ -73,16 +73,18 @@ export type StoreOrTyped =
   StoreName | { readonly binding: { readonly store: { readonly name: string }; readonly prefix: string } }
 
 /** Returns the underlying store of a typed store, and any other store unchanged. */
-export function baseStore(store: StoreOrTyped): StoreName {
-  return isTyped(store) ? store.binding.store : store
+export function underlyingStoreOf(store: StoreOrTyped): StoreName {
+  return isTypedStore(store) ? store.binding.store : store
 }
 
 /** Returns the key as the cluster stores it, with the prefix of a typed store. */
 export function fullKey(store: StoreOrTyped, key: string): string {
-  return isTyped(store) ? store.binding.prefix + checkKey(key) : key
+  return isTypedStore(store) ? store.binding.prefix + checkKey(key) : key
 }
 
-export function isTyped<Target extends StoreOrTyped>(store: Target): store is Exclude<Target, StoreName> {
+export function isTypedStore<Target extends StoreOrTyped>(
+  store: Target,
+): store is Exclude<Target, StoreName> {
   return typeof store === 'object' && store !== null && 'binding' in store
 }
 
@@ -95,23 +97,31 @@ export function isTyped<Target extends StoreOrTyped>(store: Target): store is Ex
  */
 export const op = {
   get: (store: StoreName, key: string): GetOperation =>
-    withHandle(store, { op: 'get', store: nameOf(store), key: checkKey(key) }),
+    recordStoreHandle(store, { op: 'get', store: storeNameOf(store), key: checkKey(key) }),
   /** Reads the revision, content type and expiry of a key, without its value. */
   head: (store: StoreName, key: string): HeadOperation =>
-    withHandle(store, { op: 'head', ...addressOf(store, key) }),
+    recordStoreHandle(store, { op: 'head', ...keyAddressOf(store, key) }),
   exists: (store: StoreOrTyped, key: string): ExistsOperation =>
-    withHandle(store, { op: 'exists', store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }),
+    recordStoreHandle(store, {
+      op: 'exists',
+      store: storeNameOf(underlyingStoreOf(store)),
+      key: checkKey(fullKey(store, key)),
+    }),
   set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
-    return withHandle(store, setOperation(store, key, value, options))
+    return recordStoreHandle(store, setOperation(store, key, value, options))
   },
   /** Stores the value as JSON, like `Store.setJson`. */
   setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
-    return withHandle(store, setOperation(store, key, jsonText(key, value), options, jsonType))
+    return recordStoreHandle(store, setOperation(store, key, jsonText(key, value), options, jsonType))
   },
   delete: (store: StoreOrTyped, key: string): DeleteOperation =>
-    withHandle(store, { op: 'delete', store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }),
+    recordStoreHandle(store, {
+      op: 'delete',
+      store: storeNameOf(underlyingStoreOf(store)),
+      key: checkKey(fullKey(store, key)),
+    }),
   /**
    * Adds `delta` to a counter, like `Store.increment`. `ttl` and `expires` apply only if this creates the
    * key.
@@ -123,18 +133,18 @@ export const op = {
     options: ExpiryOptions = {},
   ): IncrementOperation => {
     checkOptions('an increment or touch in a transaction', options)
-    return withHandle(store, incrementOperation(store, key, delta, options))
+    return recordStoreHandle(store, incrementOperation(store, key, delta, options))
   },
   touch: (store: StoreOrTyped, key: string, expiry: NewExpiry): TouchOperation => {
     checkOptions('an increment or touch in a transaction', expiry)
-    return withHandle(store, touchOperation(store, key, expiry))
+    return recordStoreHandle(store, touchOperation(store, key, expiry))
   },
   /** Deletes every key that begins with the prefix, which must not be empty. */
   deletePrefix: (store: StoreName, prefix: string): DeletePrefixOperation => {
     if (prefix !== '')
-      return withHandle(store, {
+      return recordStoreHandle(store, {
         op: 'deletePrefix',
-        store: nameOf(store),
+        store: storeNameOf(store),
         prefix: checkUnicode(prefix, 'prefix'),
       })
     throw new TrivetError('invalid-request', 'The prefix of deletePrefix must not be empty', {
@@ -153,29 +163,32 @@ export const op = {
 export const check = {
   /** Met if the key has this revision. Revision 0 means that the key is missing. */
   revision: (store: StoreOrTyped, key: string, revision: number): TransactionCondition =>
-    withHandle(store, {
-      ...addressOf(store, key),
+    recordStoreHandle(store, {
+      ...keyAddressOf(store, key),
       revision: revision === 0 ? 0 : checkRevision(revision, 'revision'),
     }),
   exists: (store: StoreOrTyped, key: string): TransactionCondition =>
-    withHandle(store, { ...addressOf(store, key), exists: true }),
+    recordStoreHandle(store, { ...keyAddressOf(store, key), exists: true }),
   absent: (store: StoreOrTyped, key: string): TransactionCondition =>
-    withHandle(store, { ...addressOf(store, key), exists: false }),
+    recordStoreHandle(store, { ...keyAddressOf(store, key), exists: false }),
   /** Met if the key has exactly these bytes, whatever its content type. */
   value: (store: StoreName, key: string, value: Value): TransactionCondition =>
-    withHandle(store, { ...addressOf(store, key), value: copyOf(value) }),
+    recordStoreHandle(store, { ...keyAddressOf(store, key), value: copyAsBytes(value) }),
 } as const
 
 /**
  * Remembers the store handle that an operation or condition was built with. A transaction uses it to refuse a
  * handle of another cluster (`same-cluster.ts`).
  */
-export const handleOf = new WeakMap<object, object>()
+export const storeHandleByOperation = new WeakMap<object, object>()
 
-function withHandle<const Built extends object>(store: StoreOrTyped, built: Built): Built {
-  const handle = baseStore(store)
-  if (typeof handle !== 'string') handleOf.set(built, handle)
-  return built
+function recordStoreHandle<const Built extends object>(
+  store: StoreOrTyped,
+  operationOrCondition: Built,
+): Built {
+  const handle = underlyingStoreOf(store)
+  if (typeof handle !== 'string') storeHandleByOperation.set(operationOrCondition, handle)
+  return operationOrCondition
 }
 
 /** Like `op.set`, for a caller that has already checked the names of its options. */
@@ -184,15 +197,15 @@ export function setOperation(
   key: string,
   value: Value,
   options: ContentOptions,
-  defaultType = typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType,
+  fallbackContentType = typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType,
 ): SetOperation {
-  const contentType = options.contentType ?? defaultType
+  const contentType = options.contentType ?? fallbackContentType
   const operation = {
     op: 'set',
-    store: nameOf(store),
+    store: storeNameOf(store),
     key: checkKey(key),
-    value: copyOf(value),
-    contentType: contentType === defaultType ? contentType : checkContentType(contentType),
+    value: copyAsBytes(value),
+    contentType: contentType === fallbackContentType ? contentType : checkContentType(contentType),
   } as const
   return withExpiry(operation, options)
 }
@@ -205,7 +218,7 @@ export function incrementOperation(
 ): IncrementOperation {
   const operation = {
     op: 'increment',
-    store: nameOf(store),
+    store: storeNameOf(store),
     key: checkKey(key),
     delta: toDelta(delta),
   } as const
@@ -227,7 +240,7 @@ function withExpiry<O extends object>(operation: O, options: ExpiryOptions): O &
 export function withConditions<O extends Operation>(
   operation: O,
   { ifRevision, ifAbsent }: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>,
-): O & Conditions {
+): O & WriteConditions {
   if (ifRevision === undefined) return ifAbsent === true ? Object.assign(operation, { ifAbsent }) : operation
   if (ifAbsent === true) {
     throw new TrivetError('invalid-request', 'ifRevision and ifAbsent must not be used together', {
@@ -238,7 +251,7 @@ export function withConditions<O extends Operation>(
 }
 
 export function touchOperation(store: StoreOrTyped, key: string, expiry: NewExpiry): TouchOperation {
-  if (hasExpiry(expiry)) return { op: 'touch', ...addressOf(store, key), ...expiryFieldsOf(expiry) }
+  if (hasExpiry(expiry)) return { op: 'touch', ...keyAddressOf(store, key), ...expiryFieldsOf(expiry) }
   throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
 }
 
@@ -248,7 +261,7 @@ export function hasExpiry({ ttl, expires, lease }: ExpiryOptions): boolean {
 
 export const jsonType = 'application/json'
 
-export function asJson<Options extends ContentOptions>(options: Options): Options {
+export function withJsonContentType<Options extends ContentOptions>(options: Options): Options {
   return { ...options, contentType: options.contentType ?? jsonType }
 }
 
@@ -269,7 +282,7 @@ export function isWrite({ op }: Operation): boolean {
  * Whether the operation's result always has a revision. That is true of every write except a touch, which
  * does not change its key's revision.
  */
-export function takesRevision(operation: Operation): boolean {
+export function resultHasRevision(operation: Operation): boolean {
   return isWrite(operation) && operation.op !== 'touch'
 }
 
@@ -292,8 +305,8 @@ export function jsonText(key: string, value: unknown): string {
     // `JSON.stringify` throws for a `bigint`, so this tries again with a replacer that converts each `bigint`
     // to a number. The first try has no replacer, because a replacer is slow. If the first try failed for
     // another reason, this try throws the same error.
-    text = JSON.stringify(value, (_, part: unknown) =>
-      typeof part === 'bigint' ? toSafeNumber(key, part) : part,
+    text = JSON.stringify(value, (_, nestedValue: unknown) =>
+      typeof nestedValue === 'bigint' ? toSafeNumber(key, nestedValue) : nestedValue,
     )
   }
   if (text === undefined)
@@ -315,7 +328,7 @@ export function checkUnicode(
   code: 'invalid-request' | 'invalid-key' = 'invalid-request',
 ): string {
   if (typeof text !== 'string') {
-    throw new TrivetError(code, `The ${field} must be a string; it is ${kindOf(text)}`, { field })
+    throw new TrivetError(code, `The ${field} must be a string; it is ${describeTypeOf(text)}`, { field })
   }
   if (text.isWellFormed()) return text
   throw new TrivetError(code, `The ${field} must be valid Unicode, without a lone surrogate`, {
@@ -330,10 +343,12 @@ export function checkUnicode(
  */
 export function requireList<T>(items: Iterable<T>, field: string): Iterable<T> {
   if (typeof items === 'object' && items !== null && Symbol.iterator in items) return items
-  throw new TrivetError('invalid-request', `The ${field} must be a list; it is ${kindOf(items)}`, { field })
+  throw new TrivetError('invalid-request', `The ${field} must be a list; it is ${describeTypeOf(items)}`, {
+    field,
+  })
 }
 
-function kindOf(value: unknown): string {
+function describeTypeOf(value: unknown): string {
   if (value === undefined || value === null) return String(value)
   return typeof value === 'object' ? 'an object' : `a ${typeof value}`
 }
@@ -347,7 +362,7 @@ export function ttlText(ttl: Ttl): string {
   })
 }
 
-function ttlOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
+function ttlFieldOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
   if (ttl === 'keep') return { ttl }
   return ttl === undefined ? {} : { ttl: ttlText(ttl) }
 }
@@ -366,16 +381,16 @@ function expiryFieldsOf({ ttl, expires, lease }: ExpiryOptions): Expiry {
       field: 'lease',
     })
   }
-  if (expires === undefined) return ttlOf(ttl)
+  if (expires === undefined) return ttlFieldOf(ttl)
   if (ttl !== undefined) {
     throw new TrivetError('invalid-request', 'ttl and expires must not be used together', {
       field: 'expires',
     })
   }
-  const time =
+  const expiryTimeMs =
     typeof expires === 'number' ? Math.ceil(expires) : isInstance(expires, 'Date') && expires.getTime()
-  if (typeof time === 'number' && time >= 1 && time <= maxExpiryTime) {
-    return { expires: new Date(time).toISOString() }
+  if (typeof expiryTimeMs === 'number' && expiryTimeMs >= 1 && expiryTimeMs <= maxExpiryTime) {
+    return { expires: new Date(expiryTimeMs).toISOString() }
   }
   throw new TrivetError(
     'invalid-request',
@@ -384,11 +399,11 @@ function expiryFieldsOf({ ttl, expires, lease }: ExpiryOptions): Expiry {
   )
 }
 
-function addressOf(store: StoreOrTyped, key: string): KeyAddress {
-  return { store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }
+function keyAddressOf(store: StoreOrTyped, key: string): KeyAddress {
+  return { store: storeNameOf(underlyingStoreOf(store)), key: checkKey(fullKey(store, key)) }
 }
 
-function nameOf(store: StoreName): string {
+function storeNameOf(store: StoreName): string {
   return checkStoreName(typeof store === 'string' ? store : store?.name)
 }
 
@@ -400,7 +415,7 @@ function checkKey(key: string): string {
  * Converts a value to bytes that the SDK owns. A buffer is copied, because the caller may change it before
  * the request is sent or retried.
  */
-function copyOf(value: Value): Bytes {
+function copyAsBytes(value: Value): Bytes {
   if (typeof value === 'string') return new TextEncoder().encode(value)
   if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)
   if (isInstance(value, 'ArrayBuffer')) return new Uint8Array(value.slice(0))

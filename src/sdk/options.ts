@@ -77,13 +77,13 @@ const optionsByCall = {
   'usage of a node': [...nodeOptions, 'limit'],
 } as const
 
-type Call = keyof typeof optionsByCall
+type CallName = keyof typeof optionsByCall
 
 /**
  * Additional option names that a call accepts and ignores. They are not in the call's options type, but they
  * are harmless, so they cause neither an error nor a warning.
  */
-const ignoredOptions: { readonly [Name in Call]?: readonly string[] } = {
+const ignoredOptions: { readonly [Name in CallName]?: readonly string[] } = {
   entries: ['values'],
   list: ['values'],
   watch: ['values'],
@@ -136,9 +136,9 @@ const acceptedNames = Object.fromEntries(
   // permits a stale read, and a current result is always correct too.
   Object.entries(optionsByCall).map(([call, names]) => [
     call,
-    new Set<string>([...names, ...(ignoredOptions[call as Call] ?? []), 'maxStale']),
+    new Set<string>([...names, ...(ignoredOptions[call as CallName] ?? []), 'maxStale']),
   ]),
-) as Record<Call, Set<string>>
+) as Record<CallName, Set<string>>
 
 const trivetOptionNames = new Set(Object.values(optionsByCall).flat().map(normalizeName))
 
@@ -155,45 +155,47 @@ const trivetNameByForeignName = new Map(
 const maxWarnings = 100
 const warnedNames = new Set<string>()
 
-type NamesOf<Options> = Options extends unknown ? keyof Options : never
+type OptionNamesOf<Options> = Options extends unknown ? keyof Options : never
 
-type Difference<Row, Names> = Exclude<Row, Names> | Exclude<Names, Row>
+type SymmetricDifference<ListedNames, Names> = Exclude<ListedNames, Names> | Exclude<Names, ListedNames>
 
 /**
  * A compile-time check that the list in `optionsByCall` matches the call's options type. On a mismatch, the
  * compiler's error shows the names that differ.
  */
-type CheckedCallName<Name extends Call, Options> = [
-  Difference<(typeof optionsByCall)[Name][number], NamesOf<Options>>,
+type CheckedCallName<Name extends CallName, Options> = [
+  SymmetricDifference<(typeof optionsByCall)[Name][number], OptionNamesOf<Options>>,
 ] extends [never]
   ? Name
-  : { readonly differsIn: Difference<(typeof optionsByCall)[Name][number], NamesOf<Options>> }
+  : { readonly differsIn: SymmetricDifference<(typeof optionsByCall)[Name][number], OptionNamesOf<Options>> }
 
 /**
  * Checks the option names of a call. Throws `invalid-request` for a name that belongs to another call, or to
  * the client of another database. Any other unknown name causes one warning per process.
  */
-export function checkOptions<Name extends Call, Options extends object>(
+export function checkOptions<Name extends CallName, Options extends object>(
   call: Name & CheckedCallName<Name, Options>,
   options: Options,
 ): void {
-  const name: Call = call
-  const names = acceptedNames[name]
-  if (typeof options !== 'object') reportNonObject(name, options)
+  const callName: CallName = call
+  const acceptedOptionNames = acceptedNames[callName]
+  if (typeof options !== 'object') reportNonObjectOptions(callName, options)
   else
-    for (const option in options) if (!names.has(option)) reportUnknownOption(name, option, options[option])
+    for (const option in options)
+      if (!acceptedOptionNames.has(option)) reportUnknownOption(callName, option, options[option])
 }
 
-function reportUnknownOption(call: Call, name: string, value: unknown): void {
+function reportUnknownOption(call: CallName, name: string, value: unknown): void {
   if (value === undefined || value === null) return
   const isTrivetOption = trivetOptionNames.has(normalizeName(name))
   // An option of another call is harmless if its value is `false` or `linearizable`, because that value only
   // asks for what this call does anyway.
   if (isTrivetOption && (value === false || value === 'linearizable')) return
-  const replacement = trivetNameByForeignName.get(normalizeName(name))
+  const trivetEquivalent = trivetNameByForeignName.get(normalizeName(name))
   const validOptionsText = `its options are ${optionsByCall[call].join(', ')}`
-  if (isTrivetOption || replacement !== undefined) {
-    const advice = replacement === undefined ? validOptionsText : `Trivet uses ${replacement} for that`
+  if (isTrivetOption || trivetEquivalent !== undefined) {
+    const advice =
+      trivetEquivalent === undefined ? validOptionsText : `Trivet uses ${trivetEquivalent} for that`
     throw new TrivetError('invalid-request', `${name} is not an option of ${call}; ${advice}`, {
       field: name,
     })
@@ -206,7 +208,7 @@ function reportUnknownOption(call: Call, name: string, value: unknown): void {
  * caller probably meant to set a TTL, as in Redis's `set(key, value, 'EX', 60)`. For other calls it only
  * warns, because the argument may be the index that `Array.map` passes to its callback.
  */
-function reportNonObject(call: Call, options: unknown): void {
+function reportNonObjectOptions(call: CallName, options: unknown): void {
   const message = `The options of ${call} must be an object; they are a ${typeof options}`
   if (acceptedNames[call].has('ttl')) throw new TrivetError('invalid-request', message, { field: 'options' })
   warnOnce('', message)

@@ -9,7 +9,7 @@ import { isProgrammingError, isTransient, isTrivetError, nodeRevisionByError } f
 export type ErrorHandler = (error: unknown) => void
 
 /** Passes errors to the application's `onError`. */
-export class Reporter {
+export class ErrorReporter {
   readonly #onError: ErrorHandler
   /** The kind of the last error from `reportOnce`, so that a lasting error is not reported at every retry. */
   #lastErrorKind: string | undefined
@@ -28,11 +28,11 @@ export class Reporter {
   report(error: unknown): void {
     try {
       this.#onError(error)
-    } catch (thrown) {
+    } catch (handlerError) {
       // The application's `onError` has thrown. Its error is rethrown in a microtask, where it becomes an
       // uncaught exception, as from any event handler. Throwing it here would end the background work.
       queueMicrotask(() => {
-        throw thrown
+        throw handlerError
       })
     }
   }
@@ -72,7 +72,7 @@ export class RevisionGuard {
   readonly #store: string
   readonly #ownerName: string
   /** The highest revision that the writer has seen, or -1 before its first success. */
-  #revision = -1
+  #highestSeenRevision = -1
 
   constructor(backend: Backend, { store, owner }: { readonly store: string; readonly owner: string }) {
     this.#backend = backend
@@ -81,12 +81,12 @@ export class RevisionGuard {
   }
 
   recordRevision(revision: number): void {
-    this.#revision = Math.max(this.#revision, revision)
+    this.#highestSeenRevision = Math.max(this.#highestSeenRevision, revision)
   }
 
   /** Rejects with `condition-failed` if the cluster is behind the remembered revision. */
   async requireNotBehind(signal: AbortSignal): Promise<void> {
-    const highestSeenRevision = this.#revision
+    const highestSeenRevision = this.#highestSeenRevision
     const revision = await this.#backend.revision(this.#store, { signal })
     if (revision < highestSeenRevision) throw clusterBehindError(this.#ownerName, highestSeenRevision)
     this.recordRevision(revision)
@@ -99,11 +99,14 @@ export class RevisionGuard {
    */
   mayRetry(error: unknown): boolean {
     if (isTransient(error)) return true
-    if (this.#revision < 0) return false
+    if (this.#highestSeenRevision < 0) return false
     if (!isTrivetError(error)) return !isProgrammingError(error)
     // A refusal from a cluster with a lower revision is temporary. That cluster is new and waits for its
     // restore, which will bring back the token and the store.
-    if (error.field === 'revision' || (nodeRevisionByError.get(error) ?? this.#revision) < this.#revision)
+    if (
+      error.field === 'revision' ||
+      (nodeRevisionByError.get(error) ?? this.#highestSeenRevision) < this.#highestSeenRevision
+    )
       return true
     if (error.code === 'unauthenticated' || error.code === 'access-denied')
       return this.#backend.client.hasTokenFunction

@@ -2,18 +2,26 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 import { defaultContentType, headers as fieldNames } from '../protocol/rest.ts'
-import { withReaders } from './entry.ts'
+import { withValueReaders } from './entry.ts'
 import type { Operation } from './operations.ts'
-import { type SingleOperation, type TransactionCondition, takesRevision } from './operations.ts'
+import { resultHasRevision, type SingleOperation, type TransactionCondition } from './operations.ts'
 import { isInstance } from './runtime.ts'
-import { boolean, date, type Fields, list, number, readRevision, string } from './transport/responses.ts'
+import {
+  type Fields,
+  readBoolean,
+  readDate,
+  readInteger,
+  readObjectList,
+  readRevision,
+  readString,
+} from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { Bytes, Entry, EntryHead } from './types.ts'
 
 /** A key of a listing, with its value if the listing asked for values. */
 export type ListedEntry = EntryHead & { readonly value?: Bytes }
 
-export type Transaction = {
+export type TransactionRequest = {
   readonly conditions: readonly TransactionCondition[]
   readonly onSuccess: readonly Operation[]
   readonly onFailure: readonly Operation[]
@@ -23,7 +31,7 @@ export type Transaction = {
  * An entry as backends return it, without the methods `text()` and `json()`. Adding the methods takes time,
  * and most reads return only the value. So they are added only when an entry is returned to the application.
  */
-export type BareEntry = EntryHead & { readonly value: Bytes }
+export type EntryWithoutReaders = EntryHead & { readonly value: Bytes }
 
 /** The result of one operation of a transaction. */
 export type OperationResult<Found = Entry> =
@@ -40,34 +48,38 @@ export type OperationResult<Found = Entry> =
 export type TransactionOutcome = {
   readonly succeeded: boolean
   readonly revision: number
-  readonly results: readonly OperationResult<BareEntry>[]
+  readonly results: readonly OperationResult<EntryWithoutReaders>[]
 }
 
 /** The result of an operation outside a transaction. `revision` is 0 for a read or a touch. */
 export type SingleResult<O extends SingleOperation> = ResultOf<O['op']> & { readonly revision: number }
 
-type ResultOf<Op> = OperationResult<BareEntry> & { readonly op: Op }
+type ResultOf<Op> = OperationResult<EntryWithoutReaders> & { readonly op: Op }
 
 const resultReaders: { readonly [Op in Operation['op']]: (result: Fields, key: string) => ResultOf<Op> } = {
-  get: (result, key) => ({ op: 'get', entry: entryOf(key, result) }),
+  get: (result, key) => ({ op: 'get', entry: readEntry(key, result) }),
   head: (result, key) => ({ op: 'head', entry: readEntryHead(key, result) }),
-  exists: (result) => ({ op: 'exists', exists: boolean(result, 'exists') }),
-  set: (result) => ({ op: 'set', created: boolean(result, 'created'), changed: boolean(result, 'changed') }),
-  delete: (result) => ({ op: 'delete', deleted: boolean(result, 'deleted') }),
+  exists: (result) => ({ op: 'exists', exists: readBoolean(result, 'exists') }),
+  set: (result) => ({
+    op: 'set',
+    created: readBoolean(result, 'created'),
+    changed: readBoolean(result, 'changed'),
+  }),
+  delete: (result) => ({ op: 'delete', deleted: readBoolean(result, 'deleted') }),
   increment: (result) => ({ op: 'increment', value: readInt64(result, 'value') }),
-  touch: (result) => ({ op: 'touch', ...expiryOf(result) }),
-  deletePrefix: (result) => ({ op: 'deletePrefix', deleted: number(result, 'deleted') }),
+  touch: (result) => ({ op: 'touch', ...readExpiryField(result) }),
+  deletePrefix: (result) => ({ op: 'deletePrefix', deleted: readInteger(result, 'deleted') }),
 }
 
 /** Reads the result of one operation. Throws if the result has the wrong shape for that operation. */
-export function readSingle<O extends SingleOperation>(operation: O, result: Fields): SingleResult<O> {
+export function readSingleResult<O extends SingleOperation>(operation: O, result: Fields): SingleResult<O> {
   const op: O['op'] = operation.op
-  const revision = takesRevision(operation) ? number(result, 'revision') : 0
+  const revision = resultHasRevision(operation) ? readInteger(result, 'revision') : 0
   return Object.assign(resultReaders[op](result, operation.key), { revision })
 }
 
 /** Converts the response to a GET or HEAD of a key into the shape of a result in a batch. */
-export function fieldsOfValue(response: HttpResponse): Fields {
+export function resultFieldsOfKeyResponse(response: HttpResponse): Fields {
   return {
     found: true,
     exists: true,
@@ -110,12 +122,12 @@ export function requireCompleteOutcome({
  * the values of reads. Those results are then left out, and `isComplete` is false.
  */
 export function readTransaction(
-  { onSuccess, onFailure }: Transaction,
+  { onSuccess, onFailure }: TransactionRequest,
   body: Fields,
 ): { readonly outcome: TransactionOutcome; readonly isComplete: boolean } {
-  const succeeded = boolean(body, 'succeeded')
+  const succeeded = readBoolean(body, 'succeeded')
   const operations = succeeded ? onSuccess : onFailure
-  const rawResults = list(body, 'results')
+  const rawResults = readObjectList(body, 'results')
   if (rawResults.length !== operations.length)
     throw new Error(`${operations.length} operations have ${rawResults.length} results`)
   const results = operations.flatMap((operation, index) => {
@@ -125,7 +137,7 @@ export function readTransaction(
       : [resultReaders[operation.op](rawResult, 'key' in operation ? operation.key : '')]
   })
   return {
-    outcome: { succeeded, revision: number(body, 'revision'), results },
+    outcome: { succeeded, revision: readInteger(body, 'revision'), results },
     isComplete: results.length === rawResults.length,
   }
 }
@@ -159,57 +171,61 @@ function lacksReadValue({ op }: Operation, result: Fields): boolean {
 export function readListedEntry(line: Fields): ListedEntry {
   const { value } = line
   return {
-    key: string(line, 'key'),
-    revision: number(line, 'revision'),
-    contentType: string(line, 'contentType'),
-    ...expiryOf(line),
+    key: readString(line, 'key'),
+    revision: readInteger(line, 'revision'),
+    contentType: readString(line, 'contentType'),
+    ...readExpiryField(line),
     ...(line['leased'] === true && { leased: true }),
-    ...(value === undefined ? {} : { value: fromBase64(string(line, 'value')) }),
+    ...(value === undefined ? {} : { value: fromBase64(readString(line, 'value')) }),
   }
 }
 
 /** Converts a listed key to an entry. Throws if the listing lacks the value. */
-export function withValue({ value, ...metadata }: ListedEntry): Entry {
+export function listedEntryToEntry({ value, ...metadata }: ListedEntry): Entry {
   if (value === undefined) throw new Error('The listing lacks the requested values')
-  return withReaders({ ...metadata, value })
+  return withValueReaders({ ...metadata, value })
 }
 
-function entryOf(key: string, result: Fields): BareEntry | undefined {
-  if (!boolean(result, 'found')) return undefined
+function readEntry(key: string, result: Fields): EntryWithoutReaders | undefined {
+  if (!readBoolean(result, 'found')) return undefined
   // `body` is set if the key was read with its own GET request. That buffer contains only the value, so it
   // needs no copy.
-  const value = (result['body'] as Bytes | undefined) ?? bytes(result, 'value')
+  const value = (result['body'] as Bytes | undefined) ?? readBytes(result, 'value')
   const entry = {
     key,
     value,
-    revision: number(result, 'revision'),
-    contentType: string(result, 'contentType'),
+    revision: readInteger(result, 'revision'),
+    contentType: readString(result, 'contentType'),
   }
-  return withExpiry(entry, result)
+  return withExpiryAndLease(entry, result)
 }
 
 function readEntryHead(key: string, result: Fields): EntryHead | undefined {
-  if (!boolean(result, 'found')) return undefined
-  const metadata = { key, revision: number(result, 'revision'), contentType: string(result, 'contentType') }
-  return withExpiry(metadata, result)
+  if (!readBoolean(result, 'found')) return undefined
+  const metadata = {
+    key,
+    revision: readInteger(result, 'revision'),
+    contentType: readString(result, 'contentType'),
+  }
+  return withExpiryAndLease(metadata, result)
 }
 
-function withExpiry<Metadata extends EntryHead>(metadata: Metadata, result: Fields): Metadata {
-  if (result['expires'] !== undefined) Object.assign(metadata, expiryOf(result))
+function withExpiryAndLease<Metadata extends EntryHead>(metadata: Metadata, result: Fields): Metadata {
+  if (result['expires'] !== undefined) Object.assign(metadata, readExpiryField(result))
   return result['leased'] === true ? Object.assign(metadata, { leased: true }) : metadata
 }
 
-export function expiryOf(from: Fields): { readonly expires?: Date } {
-  const { expires } = from
+export function readExpiryField(source: Fields): { readonly expires?: Date } {
+  const { expires } = source
   if (expires === undefined || expires === null) return {}
-  const time = date(from, 'expires')
+  const time = readDate(source, 'expires')
   if (Number.isNaN(time.getTime())) throw new Error('expires must be a time')
   return { expires: time }
 }
 
 /** Reads a 64-bit integer, which arrives as a number, as a `bigint`, or in JSON as decimal text. */
-function readInt64(from: Fields, name: string): bigint {
-  const value = from[name]
+function readInt64(source: Fields, name: string): bigint {
+  const value = source[name]
   if (typeof value === 'bigint') return value
   if (typeof value === 'number' && Number.isSafeInteger(value)) return BigInt(value)
   if (typeof value === 'string' && /^-?\d{1,19}$/.test(value)) return BigInt(value)
@@ -220,8 +236,8 @@ function readInt64(from: Fields, name: string): bigint {
  * Reads bytes or base64. Bytes are copied, because MessagePack returns a view that would keep the whole
  * response in memory.
  */
-function bytes(from: Fields, name: string): Bytes {
-  const value = from[name]
+function readBytes(source: Fields, name: string): Bytes {
+  const value = source[name]
   if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)
   if (typeof value === 'string') return fromBase64(value)
   throw new Error(`${name} must be bytes`)
@@ -229,8 +245,9 @@ function bytes(from: Fields, name: string): Bytes {
 
 /** Throws for invalid base64. */
 export function fromBase64(text: string): Bytes {
-  const binary = atob(text)
-  const decoded = new Uint8Array(binary.length)
-  for (let index = 0; index < binary.length; index += 1) decoded[index] = binary.charCodeAt(index)
-  return decoded
+  const binaryString = atob(text)
+  const decodedBytes = new Uint8Array(binaryString.length)
+  for (let index = 0; index < binaryString.length; index += 1)
+    decodedBytes[index] = binaryString.charCodeAt(index)
+  return decodedBytes
 }

@@ -39,8 +39,8 @@ type Resolvers<Value> = {
 export function withResolvers<Value>(): Resolvers<Value> {
   let resolve: (value: Value) => void = () => {}
   let reject: (reason: unknown) => void = () => {}
-  const promise = new Promise<Value>((...settle) => {
-    ;[resolve, reject] = settle
+  const promise = new Promise<Value>((...resolveAndReject) => {
+    ;[resolve, reject] = resolveAndReject
   })
   return { promise, resolve, reject }
 }
@@ -63,12 +63,15 @@ export function unref(timer: unknown): void {
     timer.unref()
 }
 
-type Builtins = { ArrayBuffer: ArrayBuffer; Uint8Array: Uint8Array; Date: Date; Error: Error }
+type BuiltinTypesByName = { ArrayBuffer: ArrayBuffer; Uint8Array: Uint8Array; Date: Date; Error: Error }
 
 /**
  * Like `instanceof`, but also accepts objects of another realm. Under Jest, Node's own modules return such
  * objects.
  */
-export function isInstance<Name extends keyof Builtins>(value: unknown, name: Name): value is Builtins[Name] {
+export function isInstance<Name extends keyof BuiltinTypesByName>(
+  value: unknown,
+  name: Name,
+): value is BuiltinTypesByName[Name] {
   return value instanceof globalThis[name] || Object.prototype.toString.call(value) === `[object ${name}]`
 }

@@ -22,23 +22,23 @@ export type StoreSettings = {
 export type StoreChanges = { readonly [Name in keyof StoreSettings]?: StoreSettings[Name] | null }
 
 /** Converts settings to the body of a request. Throws `invalid-request` with the invalid field. */
-export function settingsRequest(settings: StoreChanges): SettingsPatch {
-  const durationSetting = (field: 'ttl' | 'history') => {
+export function settingsRequestBody(settings: StoreChanges): SettingsPatch {
+  const formatDurationSetting = (field: 'ttl' | 'history') => {
     const value = settings[field]
     return value === undefined || value === null ? value : formatDuration(toMilliseconds(value, field))
   }
   // Validates a numeric setting. NaN must be refused here, because JSON turns it into null, which tells the
   // server to remove the setting.
-  const numberSetting = (field: 'historyBytes' | 'maxBytes' | 'maxKeys') => {
+  const checkNumberSetting = (field: 'historyBytes' | 'maxBytes' | 'maxKeys') => {
     const value = settings[field]
     if (Number.isSafeInteger(value ?? 1)) return value
     throw new TrivetError('invalid-request', `${field} must be a whole number; it is ${value}`, { field })
   }
   return {
-    ttl: durationSetting('ttl'),
-    history: durationSetting('history'),
-    historyBytes: numberSetting('historyBytes'),
-    maxBytes: numberSetting('maxBytes'),
-    maxKeys: numberSetting('maxKeys'),
+    ttl: formatDurationSetting('ttl'),
+    history: formatDurationSetting('history'),
+    historyBytes: checkNumberSetting('historyBytes'),
+    maxBytes: checkNumberSetting('maxBytes'),
+    maxKeys: checkNumberSetting('maxKeys'),
   }
 }

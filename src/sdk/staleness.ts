@@ -13,8 +13,8 @@ const maxDurationMs = 999_999_999_999
  */
 export function maxStaleOf({ maxStale }: StalenessOptions, defaultMs = 0): number {
   if (maxStale === undefined) return defaultMs
-  const ms = typeof maxStale === 'number' ? maxStale : (parseDuration(maxStale) ?? Number.NaN)
-  if (Number.isFinite(ms) && ms >= 0) return Math.min(Math.floor(ms), maxDurationMs)
+  const maxStaleMs = typeof maxStale === 'number' ? maxStale : (parseDuration(maxStale) ?? Number.NaN)
+  if (Number.isFinite(maxStaleMs) && maxStaleMs >= 0) return Math.min(Math.floor(maxStaleMs), maxDurationMs)
   throw invalidMaxStaleError(
     `maxStale must be a duration such as 100ms or 5s, or milliseconds; it is ${String(maxStale)}`,
   )

@@ -4,10 +4,10 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { Written } from '../protocol/keys.ts'
 import type { Backend } from './backend.ts'
 import { keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
-import { type ValueReaders, withReaders } from './entry.ts'
-import { type FenceOptions, fenceOf, requireFence } from './locks/fence.ts'
+import { type ValueReaders, withValueReaders } from './entry.ts'
+import { type FenceOptions, fenceConditionsOf, requireLockStillHeld } from './locks/fence.ts'
 import { check, hasExpiry, op, type SetOperation, setOperation } from './operations.ts'
-import type { BareEntry } from './results.ts'
+import type { EntryWithoutReaders } from './results.ts'
 import type { Scope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
@@ -67,60 +67,66 @@ export function update(
 ): Promise<(Updated & ValueReaders) | undefined> {
   const getOperation = op.get(store, key)
   const contendedKeyId = keyId(getOperation)
-  const fence = fenceOf(options)
+  const fenceConditions = fenceConditionsOf(options)
   /**
    * Sets the key on the condition that it still has the revision that was read. With a `fence`, the write is
    * a transaction, and resolves with undefined if a condition fails. Without a `fence`, the write rejects
    * with `condition-failed`.
    */
-  const write = async (set: SetOperation, revision: number | undefined): Promise<Written | undefined> => {
+  const setIfUnchanged = async (
+    conditionalSet: SetOperation,
+    revision: number | undefined,
+  ): Promise<Written | undefined> => {
     const { signal } = options
-    if (fence.length === 0)
+    if (fenceConditions.length === 0)
       return backend.run(
-        Object.assign(set, revision ? { ifRevision: revision } : ({ ifAbsent: true } as const)),
+        Object.assign(conditionalSet, revision ? { ifRevision: revision } : ({ ifAbsent: true } as const)),
         { signal },
       )
-    const conditions = [...fence, check.revision(store, key, revision ?? 0)]
-    const outcome = await backend.transact({ conditions, onSuccess: [set], onFailure: [] }, { signal })
+    const conditions = [...fenceConditions, check.revision(store, key, revision ?? 0)]
+    const outcome = await backend.transact(
+      { conditions, onSuccess: [conditionalSet], onFailure: [] },
+      { signal },
+    )
     const [result] = outcome.results
     return result?.op === 'set' ? { ...result, revision: outcome.revision } : undefined
   }
-  const attempt = async (signal: AbortSignal) => {
+  const attemptUpdate = async (signal: AbortSignal) => {
     const { entry } = await backend.run(getOperation, { signal })
     // `change` gets a copy of the entry, because it may modify its argument, and the code below still needs
     // the original.
-    const entryCopy = entry && withReaders({ ...entry, value: entry.value.slice() })
+    const entryCopy = entry && withValueReaders({ ...entry, value: entry.value.slice() })
     const newValue = await abortable(Promise.resolve(change(entryCopy)), signal)
     if (newValue === undefined) {
-      await requireFence(backend, fence, signal)
+      await requireLockStillHeld(backend, fenceConditions, signal)
       return { type: 'done', result: entry && unchangedResult(entry) } as const
     }
-    const set = setOperation(store, key, newValue, {
+    const conditionalSet = setOperation(store, key, newValue, {
       ...options,
       contentType: options.contentType ?? entry?.contentType ?? newContentType,
       // Asks the server to keep the key's expiry, instead of writing back the expiry that was read. A `touch`
       // may have changed the expiry since the read, and the revision condition does not detect a `touch`.
       ...(entry !== undefined && !hasExpiry(options) && { ttl: 'keep' }),
     })
-    const writeResult = await write(set, entry?.revision).catch((error: unknown) => {
+    const writeResult = await setIfUnchanged(conditionalSet, entry?.revision).catch((error: unknown) => {
       // The update starts again only after `condition-failed`, which proves that the write had no effect.
       // After `outcome-unknown`, another attempt could apply the change twice.
       if (error instanceof TrivetError && error.code === 'condition-failed') return undefined
-      throw set.ttl === 'keep' ? explainKeepRefusal(error) : error
+      throw conditionalSet.ttl === 'keep' ? explainKeepTtlRefusal(error) : error
     })
     if (writeResult === undefined) {
-      await requireFence(backend, fence, signal)
+      await requireLockStillHeld(backend, fenceConditions, signal)
       return { type: 'conflict', key: contendedKeyId } as const
     }
     const { revision, created, changed } = writeResult
-    const { value, contentType } = set
+    const { value, contentType } = conditionalSet
     return {
       type: 'done',
-      result: withReaders({ key, value, contentType, revision, created, changed }),
+      result: withValueReaders({ key, value, contentType, revision, created, changed }),
     } as const
   }
   return retryConflicts<(Updated & ValueReaders) | undefined>(
-    { scope, key: contendedKeyId, attempt },
+    { scope, key: contendedKeyId, attempt: attemptUpdate },
     options,
   )
 }
@@ -129,7 +135,7 @@ export function update(
  * Rewords the error from a node of version 0.1.0, which refuses `ttl: 'keep'` as an invalid duration.
  * `update` adds that option itself, so the node's message would puzzle a caller that gave no `ttl`.
  */
-function explainKeepRefusal(error: unknown): unknown {
+function explainKeepTtlRefusal(error: unknown): unknown {
   if (!(error instanceof TrivetError) || error.code !== 'invalid-request' || !error.field?.endsWith('ttl'))
     return error
   return new TrivetError(
@@ -139,6 +145,6 @@ function explainKeepRefusal(error: unknown): unknown {
   )
 }
 
-function unchangedResult({ key, value, contentType, revision }: BareEntry): Updated & ValueReaders {
-  return withReaders({ key, value, contentType, revision, created: false, changed: false })
+function unchangedResult({ key, value, contentType, revision }: EntryWithoutReaders): Updated & ValueReaders {
+  return withValueReaders({ key, value, contentType, revision, created: false, changed: false })
 }

@@ -8,7 +8,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import { keyId } from './conflicts.ts'
 import { isWrite, type KeyBounds, type Operation, type SingleOperation } from './operations.ts'
-import type { Transaction } from './results.ts'
+import type { TransactionRequest } from './results.ts'
 import type { TimeoutHandler, Timeouts } from './transport/timeouts.ts'
 import type { CallOptions } from './types.ts'
 
@@ -20,15 +20,15 @@ import type { CallOptions } from './types.ts'
  * - `creator`: sets a key if the key is absent. It still waits for an earlier contender, because that write
  *   may delete the key, which decides whether this write succeeds.
  */
-type ParallelType = 'lone-increment' | 'contender' | 'creator'
+type ParallelWriteType = 'lone-increment' | 'contender' | 'creator'
 
 /**
  * A key that a write may change. `type` says which earlier writes of the key the write must wait for. A
  * `write` waits for all of them. An `increment` has no conditions and can be batched. It does not wait for a
  * `lone-increment`, because increments give the same sum in any order.
  */
-type KeyLockScope = {
-  readonly type: 'write' | 'increment' | ParallelType
+type KeyWriteTarget = {
+  readonly type: 'write' | 'increment' | ParallelWriteType
   readonly store: string
   readonly key: string
 }
@@ -37,15 +37,15 @@ type KeyLockScope = {
  * A key range that a write deletes. Range deletes do not wait for each other, because either order deletes
  * the same keys.
  */
-type RangeClaim = { readonly type: 'range'; readonly store: string; readonly bounds: KeyBounds }
+type RangeWriteTarget = { readonly type: 'range'; readonly store: string; readonly bounds: KeyBounds }
 
-export type Claim = KeyLockScope | RangeClaim
+export type WriteTarget = KeyWriteTarget | RangeWriteTarget
 
 /**
  * Decides which earlier writes a new write must wait for. `enter` gives the write its place in the queue. The
  * caller must call `leave` on that place when the write has ended.
  */
-export type Order = { enter(claims: readonly Claim[]): Place }
+export type WriteOrdering = { enter(writeTargets: readonly WriteTarget[]): PlaceInWriteOrder }
 
 /**
  * The name of an internal option of writes. The option's value is a `WriteOrdering`, which orders this write
@@ -53,103 +53,116 @@ export type Order = { enter(claims: readonly Claim[]): Place }
  */
 export const orderOption = Symbol('order')
 
-export type OrderOptions = CallOptions & { readonly [orderOption]?: Order }
+export type OrderOptions = CallOptions & { readonly [orderOption]?: WriteOrdering }
 
 /**
  * The newest unfinished writes of one key. A new write needs to wait only for these, because they already
  * wait for all earlier writes.
  */
-type KeyWrites = {
-  readonly store: StoreWrites
+type UnfinishedKeyWrites = {
+  readonly store: UnfinishedStoreWrites
   readonly key: string
   /**
    * The latest write of the key that does not run in parallel with others. Every later write waits for it.
    */
-  last: Place | undefined
+  lastWrite: PlaceInWriteOrder | undefined
   /**
    * The unfinished writes of the key that may run in parallel with each other. They all have the same `type`,
-   * and `last` does not wait for them. Undefined if there are none.
+   * and `lastWrite` does not wait for them. Undefined if there are none.
    */
-  parallel: { readonly type: ParallelType; readonly places: Set<Place> } | undefined
+  parallelWrites: { readonly type: ParallelWriteType; readonly places: Set<PlaceInWriteOrder> } | undefined
 }
 
-type StoreWrites = {
+type UnfinishedStoreWrites = {
   readonly name: string
-  readonly keys: Map<string, KeyWrites>
-  readonly ranges: Map<Place, KeyBounds[]>
+  readonly keys: Map<string, UnfinishedKeyWrites>
+  readonly ranges: Map<PlaceInWriteOrder, KeyBounds[]>
 }
 
 /** Tracks the unfinished writes of one client, by store name and key. */
-export class WriteOrder implements Order {
-  readonly #stores = new Map<string, StoreWrites>()
+export class WriteOrder implements WriteOrdering {
+  readonly #writesByStore = new Map<string, UnfinishedStoreWrites>()
   #lastPlaceNumber = 0
 
-  enter(claims: readonly Claim[]): Place {
+  enter(writeTargets: readonly WriteTarget[]): PlaceInWriteOrder {
     this.#lastPlaceNumber += 1
-    const keys: KeyWrites[] = []
-    const place: Place = new Place(this.#lastPlaceNumber, () => this.#remove(place, claims, keys))
-    for (const claim of claims) {
-      const store = this.#store(claim.store)
-      if (claim.type === 'range') claimRange(store, claim.bounds, place)
-      else keys.push(claimKey(store, claim, { place, isOnlyClaim: claims.length === 1 }))
+    const writesOfKeys: UnfinishedKeyWrites[] = []
+    const place: PlaceInWriteOrder = new PlaceInWriteOrder(this.#lastPlaceNumber, () =>
+      this.#remove(place, writeTargets, writesOfKeys),
+    )
+    for (const target of writeTargets) {
+      const storeWrites = this.#writesOfStore(target.store)
+      if (target.type === 'range') enqueueRangeDelete(storeWrites, target.bounds, place)
+      else
+        writesOfKeys.push(
+          enqueueKeyWrite(storeWrites, target, { place, isOnlyTarget: writeTargets.length === 1 }),
+        )
     }
     return place
   }
 
-  #store(name: string): StoreWrites {
-    let store = this.#stores.get(name)
-    if (store === undefined) {
-      store = { name, keys: new Map(), ranges: new Map() }
-      this.#stores.set(name, store)
+  #writesOfStore(name: string): UnfinishedStoreWrites {
+    let storeWrites = this.#writesByStore.get(name)
+    if (storeWrites === undefined) {
+      storeWrites = { name, keys: new Map(), ranges: new Map() }
+      this.#writesByStore.set(name, storeWrites)
     }
-    return store
+    return storeWrites
   }
 
-  #remove(place: Place, claims: readonly Claim[], keys: readonly KeyWrites[]): void {
-    for (const writes of keys) {
-      if (writes.last === place) writes.last = undefined
-      writes.parallel?.places.delete(place)
-      if (writes.parallel?.places.size === 0) writes.parallel = undefined
-      if (writes.last === undefined && writes.parallel === undefined) writes.store.keys.delete(writes.key)
-      this.#dropIfEmpty(writes.store)
+  #remove(
+    place: PlaceInWriteOrder,
+    writeTargets: readonly WriteTarget[],
+    writesOfKeys: readonly UnfinishedKeyWrites[],
+  ): void {
+    for (const keyWrites of writesOfKeys) {
+      if (keyWrites.lastWrite === place) keyWrites.lastWrite = undefined
+      keyWrites.parallelWrites?.places.delete(place)
+      if (keyWrites.parallelWrites?.places.size === 0) keyWrites.parallelWrites = undefined
+      if (keyWrites.lastWrite === undefined && keyWrites.parallelWrites === undefined)
+        keyWrites.store.keys.delete(keyWrites.key)
+      this.#dropStoreIfIdle(keyWrites.store)
     }
-    for (const claim of claims) {
-      const store = claim.type === 'range' ? this.#stores.get(claim.store) : undefined
-      if (store?.ranges.delete(place)) this.#dropIfEmpty(store)
+    for (const target of writeTargets) {
+      const storeWrites = target.type === 'range' ? this.#writesByStore.get(target.store) : undefined
+      if (storeWrites?.ranges.delete(place)) this.#dropStoreIfIdle(storeWrites)
     }
   }
 
-  #dropIfEmpty(store: StoreWrites): void {
-    if (store.keys.size === 0 && store.ranges.size === 0) this.#stores.delete(store.name)
+  #dropStoreIfIdle(storeWrites: UnfinishedStoreWrites): void {
+    if (storeWrites.keys.size === 0 && storeWrites.ranges.size === 0)
+      this.#writesByStore.delete(storeWrites.name)
   }
 }
 
-function claimKey(
-  store: StoreWrites,
-  { type, key }: KeyLockScope,
-  { place, isOnlyClaim }: { readonly place: Place; readonly isOnlyClaim: boolean },
-): KeyWrites {
-  let writes = store.keys.get(key)
-  if (writes === undefined) {
-    writes = { store, key, last: undefined, parallel: undefined }
-    store.keys.set(key, writes)
+function enqueueKeyWrite(
+  storeWrites: UnfinishedStoreWrites,
+  { type, key }: KeyWriteTarget,
+  { place, isOnlyTarget }: { readonly place: PlaceInWriteOrder; readonly isOnlyTarget: boolean },
+): UnfinishedKeyWrites {
+  let keyWrites = storeWrites.keys.get(key)
+  if (keyWrites === undefined) {
+    keyWrites = { store: storeWrites, key, lastWrite: undefined, parallelWrites: undefined }
+    storeWrites.keys.set(key, keyWrites)
   }
-  const { last, parallel } = writes
-  const runsInParallel =
-    parallel === undefined || parallel.type === (type === 'increment' ? 'lone-increment' : type)
-  const isParallel =
-    runsInParallel && (type === 'lone-increment' || type === 'contender' || type === 'creator')
-  if (last !== undefined) place.waitFor(last, { isFollower: isOnlyClaim && !isParallel })
-  if (store.ranges.size > 0) waitForRanges(store, key, { place, after: last?.number ?? 0 })
-  if (!runsInParallel) {
-    for (const earlierPlace of parallel.places) place.waitFor(earlierPlace)
-    writes.parallel = undefined
+  const { lastWrite, parallelWrites } = keyWrites
+  const isCompatibleWithParallelWrites =
+    parallelWrites === undefined || parallelWrites.type === (type === 'increment' ? 'lone-increment' : type)
+  const joinsParallelWrites =
+    isCompatibleWithParallelWrites &&
+    (type === 'lone-increment' || type === 'contender' || type === 'creator')
+  if (lastWrite !== undefined) place.waitFor(lastWrite, { isFollower: isOnlyTarget && !joinsParallelWrites })
+  if (storeWrites.ranges.size > 0)
+    waitForRangeDeletes(storeWrites, key, { place, after: lastWrite?.number ?? 0 })
+  if (!isCompatibleWithParallelWrites) {
+    for (const earlierPlace of parallelWrites.places) place.waitFor(earlierPlace)
+    keyWrites.parallelWrites = undefined
   }
-  if (isParallel) {
-    writes.parallel ??= { type, places: new Set() }
-    writes.parallel.places.add(place)
-  } else writes.last = place
-  return writes
+  if (joinsParallelWrites) {
+    keyWrites.parallelWrites ??= { type, places: new Set() }
+    keyWrites.parallelWrites.places.add(place)
+  } else keyWrites.lastWrite = place
+  return keyWrites
 }
 
 /**
@@ -157,38 +170,43 @@ function claimKey(
  * number of the key's previous write. Range deletes before that place are skipped, because the previous write
  * already waits for them.
  */
-function waitForRanges(
-  store: StoreWrites,
+function waitForRangeDeletes(
+  storeWrites: UnfinishedStoreWrites,
   key: string,
-  { place, after }: { readonly place: Place; readonly after: number },
+  { place, after }: { readonly place: PlaceInWriteOrder; readonly after: number },
 ): void {
-  for (const [range, deletedRanges] of store.ranges)
-    if (range.number > after && deletedRanges.some((bounds) => contains(bounds, key))) place.waitFor(range)
+  for (const [rangeDeletePlace, deletedRanges] of storeWrites.ranges)
+    if (rangeDeletePlace.number > after && deletedRanges.some((bounds) => rangeContainsKey(bounds, key)))
+      place.waitFor(rangeDeletePlace)
 }
 
-function claimRange(store: StoreWrites, bounds: KeyBounds, place: Place): void {
-  for (const { key, last, parallel } of store.keys.values()) {
-    if (!contains(bounds, key)) continue
-    if (last !== undefined) place.waitFor(last)
-    for (const earlierPlace of parallel?.places ?? []) place.waitFor(earlierPlace)
+function enqueueRangeDelete(
+  storeWrites: UnfinishedStoreWrites,
+  bounds: KeyBounds,
+  place: PlaceInWriteOrder,
+): void {
+  for (const { key, lastWrite, parallelWrites } of storeWrites.keys.values()) {
+    if (!rangeContainsKey(bounds, key)) continue
+    if (lastWrite !== undefined) place.waitFor(lastWrite)
+    for (const earlierPlace of parallelWrites?.places ?? []) place.waitFor(earlierPlace)
   }
-  const deletedRanges = store.ranges.get(place) ?? []
+  const deletedRanges = storeWrites.ranges.get(place) ?? []
   deletedRanges.push(bounds)
-  store.ranges.set(place, deletedRanges)
+  storeWrites.ranges.set(place, deletedRanges)
 }
 
-function contains({ prefix, start, end }: KeyBounds, key: string): boolean {
-  return key.startsWith(prefix) && !isBefore(key, start) && (end === '' || isBefore(key, end))
+function rangeContainsKey({ prefix, start, end }: KeyBounds, key: string): boolean {
+  return key.startsWith(prefix) && !sortsBefore(key, start) && (end === '' || sortsBefore(key, end))
 }
 
 /**
  * Whether one key sorts before another in the cluster's order, which is that of UTF-8 bytes. Code points have
  * the same order. The operator `<` would be wrong above U+FFFF, because it compares UTF-16 units.
  */
-function isBefore(one: string, other: string): boolean {
-  let at = 0
-  while (at < other.length && one.charCodeAt(at) === other.charCodeAt(at)) at += 1
-  return (one.codePointAt(at) ?? -1) < (other.codePointAt(at) ?? -1)
+function sortsBefore(one: string, other: string): boolean {
+  let index = 0
+  while (index < other.length && one.charCodeAt(index) === other.charCodeAt(index)) index += 1
+  return (one.codePointAt(index) ?? -1) < (other.codePointAt(index) ?? -1)
 }
 
 /**
@@ -196,22 +214,22 @@ function isBefore(one: string, other: string): boolean {
  * in the queue until the earlier writes have ended. A later write may wait only for this place, and must not
  * be sent before those earlier writes.
  */
-export class Place {
+export class PlaceInWriteOrder {
   /** The position of this write among all writes of the client. Later writes have higher numbers. */
   readonly number: number
   /**
    * The backend's object for this write, such as its `Call`. The backend looks up that object for a
    * neighbouring write of the key, in order to send both writes in one batch.
    */
-  carrier: unknown
+  backendWrite: unknown
   /** Called once, in a microtask, when all writes that this write waits for have ended. */
   onFirst: (() => void) | undefined
   readonly #remove: () => void
   /** The number of earlier writes that this write still waits for directly. */
   #awaitedWriteCount = 0
-  #laterPlaces: Place[] | undefined
-  #previousPlace: Place | undefined
-  #nextPlace: Place | undefined
+  #laterPlaces: PlaceInWriteOrder[] | undefined
+  #previousPlace: PlaceInWriteOrder | undefined
+  #nextPlace: PlaceInWriteOrder | undefined
   #hasEnded = false
 
   constructor(number: number, remove: () => void) {
@@ -228,7 +246,7 @@ export class Place {
    * The previous write of the key, if this write may be sent in the same batch. That requires that this write
    * has only one key, and waits for no other write.
    */
-  get ahead(): Place | undefined {
+  get previousWrite(): PlaceInWriteOrder | undefined {
     return this.#awaitedWriteCount === 1 ? this.#previousPlace : undefined
   }
 
@@ -236,34 +254,34 @@ export class Place {
    * The next write of the key, if it may be sent in the same batch as this write. That requires that it waits
    * for no other write.
    */
-  get follower(): Place | undefined {
-    return this.#nextPlace?.ahead === this ? this.#nextPlace : undefined
+  get nextWrite(): PlaceInWriteOrder | undefined {
+    return this.#nextPlace?.previousWrite === this ? this.#nextPlace : undefined
   }
 
-  waitFor(earlier: Place, { isFollower = false } = {}): void {
-    if (earlier === this || earlier.#laterPlaces?.at(-1) === this) return
-    earlier.#laterPlaces ??= []
-    earlier.#laterPlaces.push(this)
+  waitFor(earlierPlace: PlaceInWriteOrder, { isFollower = false } = {}): void {
+    if (earlierPlace === this || earlierPlace.#laterPlaces?.at(-1) === this) return
+    earlierPlace.#laterPlaces ??= []
+    earlierPlace.#laterPlaces.push(this)
     this.#awaitedWriteCount += 1
     if (!isFollower) return
-    this.#previousPlace = earlier
-    earlier.#nextPlace = this
+    this.#previousPlace = earlierPlace
+    earlierPlace.#nextPlace = this
   }
 
   /** Must be called when the write has succeeded or failed. Calling it again is harmless. */
   leave(): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    this.carrier = undefined
+    this.backendWrite = undefined
     this.onFirst = undefined
     if (!this.isFirst) return
     // Releasing this place also releases the aborted writes that wait behind it, and so on. That is done in a
     // loop, because a recursion over thousands of aborted writes would overflow the stack.
-    const placesToRelease: Place[] = [this]
+    const placesToRelease: PlaceInWriteOrder[] = [this]
     for (const place of placesToRelease) place.#release(placesToRelease)
   }
 
-  #release(placesToRelease: Place[]): void {
+  #release(placesToRelease: PlaceInWriteOrder[]): void {
     this.#remove()
     if (this.#laterPlaces === undefined) return
     for (const laterPlace of this.#laterPlaces) {
@@ -280,7 +298,7 @@ export class Place {
   }
 }
 
-type WaitOptions = {
+type OrderWaitOptions = {
   /**
    * When the wait fails, as a value of `performance.now()`, and the timer to use for that. Without a
    * deadline, the wait has no time limit.
@@ -298,12 +316,12 @@ type WaitOptions = {
  */
 export class OrderWait implements TimeoutHandler {
   timerIndex = -1
-  readonly #place: Place
-  readonly #options: WaitOptions
+  readonly #place: PlaceInWriteOrder
+  readonly #options: OrderWaitOptions
   readonly #onAbort: (() => void) | undefined
 
   /** The write must still have an earlier write to wait for, and the signal must not be aborted. */
-  constructor(place: Place, options: WaitOptions) {
+  constructor(place: PlaceInWriteOrder, options: OrderWaitOptions) {
     const { deadline, signal, onFirst } = options
     this.#place = place
     this.#options = options
@@ -348,8 +366,8 @@ export function orderTimeoutError(): TrivetError {
  * options that it is given for its requests. With other options the requests would queue behind this place,
  * and deadlock.
  */
-export async function inOrder<Options extends OrderOptions, Result>(
-  place: Place,
+export async function runInWriteOrder<Options extends OrderOptions, Result>(
+  place: PlaceInWriteOrder,
   options: Options,
   write: (options: Options) => Promise<Result>,
 ): Promise<Result> {
@@ -358,7 +376,7 @@ export async function inOrder<Options extends OrderOptions, Result>(
     signal?.throwIfAborted()
     if (!place.isFirst)
       await new Promise<void>((onFirst, onFailure) => new OrderWait(place, { signal, onFirst, onFailure }))
-    return await write(unordered(options))
+    return await write(withoutWriteOrder(options))
   } finally {
     place.leave()
   }
@@ -369,12 +387,15 @@ export async function inOrder<Options extends OrderOptions, Result>(
  * client's other writes nor delays them. Several writes that share the returned options are still ordered
  * among themselves.
  */
-export function unordered<Options extends CallOptions>(options: Options): Options {
+export function withoutWriteOrder<Options extends CallOptions>(options: Options): Options {
   return { ...options, [orderOption]: new WriteOrder() }
 }
 
 /** Returns options that make a write use a place in the order that was reserved for it earlier. */
-export function atPlace<Options extends CallOptions>(place: Place, options: Options): Options {
+export function withReservedPlace<Options extends CallOptions>(
+  place: PlaceInWriteOrder,
+  options: Options,
+): Options {
   return { ...options, [orderOption]: { enter: () => place } }
 }
 
@@ -383,12 +404,14 @@ export function atPlace<Options extends CallOptions>(place: Place, options: Opti
  * its keys, but not for other commits of `transact`. Those commits need no order, because their conditions
  * detect a conflict.
  */
-export function asContender<Options extends CallOptions>(order: Order, options: Options): Options {
-  const asContenderClaim = (claim: Claim): Claim =>
-    claim.type === 'write' || claim.type === 'creator' ? { ...claim, type: 'contender' } : claim
+export function asContender<Options extends CallOptions>(order: WriteOrdering, options: Options): Options {
+  const asContenderTarget = (target: WriteTarget): WriteTarget =>
+    target.type === 'write' || target.type === 'creator' ? { ...target, type: 'contender' } : target
   return {
     ...options,
-    [orderOption]: { enter: (claims: readonly Claim[]) => order.enter(claims.map(asContenderClaim)) },
+    [orderOption]: {
+      enter: (writeTargets: readonly WriteTarget[]) => order.enter(writeTargets.map(asContenderTarget)),
+    },
   }
 }
 
@@ -396,7 +419,10 @@ export function asContender<Options extends CallOptions>(order: Order, options: 
  * Returns the key that an operation writes, and the type of the write, which decides what it must wait for.
  * `isAlone` is true if the write cannot be sent in a batch.
  */
-export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAlone: boolean }): Claim {
+export function writeTargetOf(
+  operation: SingleOperation,
+  { isAlone }: { readonly isAlone: boolean },
+): WriteTarget {
   const { op, store, key, ifRevision, ifAbsent } = operation
   if (op !== 'increment' || ifRevision !== undefined || ifAbsent !== undefined)
     return { type: 'write', store, key }
@@ -406,7 +432,7 @@ export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAl
 /**
  * Lists the keys and ranges that a transaction may write. Both branches count, because either branch may run.
  */
-export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Claim[] {
+export function writeTargetsOf({ conditions, onSuccess, onFailure }: TransactionRequest): WriteTarget[] {
   const keysWithConditions = new Set(conditions.map(({ key }) => key))
   const keysWithRequiredRevision = new Set(
     conditions.filter((condition) => 'revision' in condition && condition.revision > 0).map(keyId),
@@ -414,7 +440,7 @@ export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Cla
   const keysRequiredAbsent = new Set(
     conditions.filter((condition) => 'exists' in condition && !condition.exists).map(keyId),
   )
-  const claim = (operation: Operation, isSuccess: boolean): Claim => {
+  const targetOf = (operation: Operation, isInSuccessBranch: boolean): WriteTarget => {
     const { store } = operation
     if (operation.op === 'deletePrefix')
       return { type: 'range', store, bounds: { prefix: operation.prefix, start: '', end: '' } }
@@ -425,13 +451,13 @@ export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Cla
     // because it keeps the revision, so the others could succeed too.
     const replacesCheckedKey =
       op !== 'touch' && keysWithRequiredRevision.size > 0 && keysWithRequiredRevision.has(keyId(operation))
-    if (isSuccess && replacesCheckedKey) return { type: 'contender', store, key }
+    if (isInSuccessBranch && replacesCheckedKey) return { type: 'contender', store, key }
     const createsAbsentKey =
       op === 'set' && keysRequiredAbsent.size > 0 && keysRequiredAbsent.has(keyId(operation))
-    return { type: isSuccess && createsAbsentKey ? 'creator' : 'write', store, key }
+    return { type: isInSuccessBranch && createsAbsentKey ? 'creator' : 'write', store, key }
   }
   return [
-    ...onSuccess.filter(isWrite).map((operation) => claim(operation, true)),
-    ...onFailure.filter(isWrite).map((operation) => claim(operation, false)),
+    ...onSuccess.filter(isWrite).map((operation) => targetOf(operation, true)),
+    ...onFailure.filter(isWrite).map((operation) => targetOf(operation, false)),
   ]
 }

@@ -4,14 +4,14 @@ import { expect, it } from 'vitest'
 import { durationArgument } from '../../src/cli/client/command.ts'
 import { parseDuration } from '../../src/protocol/duration.ts'
 import { Duration } from '../../src/protocol/settings.ts'
-import { sinceText } from '../../src/sdk/audit.ts'
+import { formatSince } from '../../src/sdk/audit.ts'
 import { toMilliseconds } from '../../src/sdk/duration.ts'
 import type { DurationText } from '../../src/sdk/index.ts'
 import { ttlText } from '../../src/sdk/operations.ts'
 
 it('a duration with several units, such as 1h30m, is sent to the server with one unit, as 90m', () => {
   expect(toMilliseconds('1m1s1ms', 'ttl')).toBe(61_001)
-  expect([ttlText('1h30m' satisfies DurationText), durationArgument('1h30m'), sinceText('1h30m')]).toEqual([
+  expect([ttlText('1h30m' satisfies DurationText), durationArgument('1h30m'), formatSince('1h30m')]).toEqual([
     '90m',
     '90m',
     '90m',

@@ -10,7 +10,7 @@ import { warn } from '../ignored-flags.ts'
 import { keysText } from '../progress-bar.ts'
 import { keyList, printable } from '../terminal-text.ts'
 import type { ApplyFlags } from './flags.ts'
-import { commit, keysChangedSincePlan, makePlan, type Plan } from './plan.ts'
+import { commitPlan, keysChangedSincePlan, makePlan, type Plan } from './plan.ts'
 import { checkDeletes, lacksTrailingSeparator } from './prune.ts'
 import { readSource, type Source } from './source.ts'
 import { warnOfUnusableValues } from './value-warnings.ts'
@@ -42,8 +42,8 @@ async function planAndApply(client: RemoteClient, source: Source, flags: ApplyFl
   const { prefix, prune = false, hideValues = false } = flags
   const plan = await makePlan(store, source, { prefix, prune, hideValues, maxValueBytes })
   const changeCount = plan.changes.length
-  const lines = plan.changes.flatMap((change) => [actionLine(change), ...change.lines])
-  if (!flags.json) await writeLines(lines)
+  const diffLines = plan.changes.flatMap((change) => [actionLine(change), ...change.diffLines])
+  if (!flags.json) await writeLines(diffLines)
   warnOfUnusableValues(plan, source)
   checkDeletes(plan, source, flags.maxDeletes)
   if (flags.check || changeCount === 0) {
@@ -60,7 +60,7 @@ async function planAndApply(client: RemoteClient, source: Source, flags: ApplyFl
       `This change cannot be reverted, because the store has no history: see "trivet store update --history".`,
     )
   if (!flags.yes) {
-    if (flags.json) warn(lines.join('\n'))
+    if (flags.json) warn(diffLines.join('\n'))
     await confirm(`Change ${keysText(changeCount)} in ${store.name}?`)
     // The user may take minutes to confirm, so the keys are compared with the plan again before the commit.
     // The transaction's conditions cover only the keys that the plan knows, and would miss a key that was
@@ -68,7 +68,7 @@ async function planAndApply(client: RemoteClient, source: Source, flags: ApplyFl
     const changedKeys = await keysChangedSincePlan(plan)
     if (changedKeys.length > 0) throw conflictError(changedKeys)
   }
-  const revision = await commit(client, plan)
+  const revision = await commitPlan(client, plan)
   if (revision === undefined) throw conflictError(await keysChangedSincePlan(plan))
   const revertCommand = history && revertCommandOf(flags, revision, principal.name)
   const summary = `${summaryOfPlan(plan, { dryRun: false })}; revision ${revision}`
@@ -92,30 +92,33 @@ type PlanResult = {
   readonly others: number
 }
 
-function jsonResultOf({ changes, unchanged, others, options }: Plan): PlanResult {
+function jsonResultOf({ changes, unchangedKeys, keptKeyCount, options }: Plan): PlanResult {
   return {
     applied: false,
-    changes: changes.map(({ key, action, lines }) => ({
+    changes: changes.map(({ key, action, diffLines }) => ({
       key,
       action,
-      diff: options.hideValues ? undefined : lines.map((line) => line.trimStart()),
+      diff: options.hideValues ? undefined : diffLines.map((line) => line.trimStart()),
     })),
-    unchanged: unchanged.length,
-    others,
+    unchanged: unchangedKeys.length,
+    others: keptKeyCount,
   }
 }
 
-function summaryOfPlan({ changes, unchanged, others }: Plan, options: { readonly dryRun: boolean }): string {
+function summaryOfPlan(
+  { changes, unchangedKeys, keptKeyCount }: Plan,
+  options: { readonly dryRun: boolean },
+): string {
   const {
     create = [],
     overwrite = [],
     delete: deleted = [],
   } = Object.groupBy(changes, ({ action }) => action)
   const counts = { created: create.length, overwritten: overwrite.length, deleted: deleted.length }
-  const summary = summaryOf({ ...counts, unchanged: unchanged.length, skipped: {} }, options)
-  return others === 0
+  const summary = summaryOf({ ...counts, unchanged: unchangedKeys.length, skipped: {} }, options)
+  return keptKeyCount === 0
     ? summary
-    : `${summary}; ${keysText(others)} not in the source, which --prune would delete`
+    : `${summary}; ${keysText(keptKeyCount)} not in the source, which --prune would delete`
 }
 
 /**
@@ -123,7 +126,7 @@ function summaryOfPlan({ changes, unchanged, others }: Plan, options: { readonly
  * apply, so it undoes nothing else. It has `--by` with the current token, so that its report leaves out keys
  * that only other tokens have changed.
  */
-function revertCommandOf(flags: ApplyFlags, revision: number, token: string): string {
+function revertCommandOf(flags: ApplyFlags, revision: number, tokenName: string): string {
   const { store, prefix, endpoint = [], tokenFile, ca } = flags
   const formatFlag = (name: string, value: string | number | undefined) =>
     value === undefined ? [] : [name, shellWord(String(value))]
@@ -133,7 +136,7 @@ function revertCommandOf(flags: ApplyFlags, revision: number, token: string): st
     ...(prefix === '' ? ['--all'] : formatFlag('--prefix', prefix)),
     ...formatFlag('--to', revision - 1),
     ...formatFlag('--as-of', revision),
-    ...formatFlag('--by', token),
+    ...formatFlag('--by', tokenName),
     ...endpoint.flatMap((url) => formatFlag('--endpoint', url)),
     ...formatFlag('--token-file', tokenFile),
     ...formatFlag('--ca', ca),

@@ -4,7 +4,7 @@ import { jsonType } from '../../sdk/operations.ts'
 import { parseExactly } from '../../sdk/typed/parts.ts'
 import type { Entry } from '../../sdk/types.ts'
 import { indentedDiff } from '../history/change-text.ts'
-import type { Content } from './source.ts'
+import type { SourceValue } from './source.ts'
 
 type DisplayedValue = Pick<Entry, 'contentType' | 'expires'> & { readonly value: Uint8Array }
 
@@ -15,13 +15,19 @@ const maxUnformattedBytes = 80
  * Returns the difference as indented lines without control characters. An undefined argument means that the
  * key is missing on that side.
  */
-export function differenceLines(before: Entry | undefined, after: Content | undefined): readonly string[] {
-  const isLong = [before, after].some((one) => one !== undefined && one.value.length > maxUnformattedBytes)
-  const [old, fresh] = isLong
+export function differenceLines(
+  before: Entry | undefined,
+  after: SourceValue | undefined,
+): readonly string[] {
+  const hasLongValue = [before, after].some(
+    (version) => version !== undefined && version.value.length > maxUnformattedBytes,
+  )
+  const [shownBefore, shownAfter] = hasLongValue
     ? [before && prettyPrinted(before), after && prettyPrinted(after)]
     : [before, after]
-  const differsOnlyInLayout = old && fresh && Buffer.compare(old.value, fresh.value) === 0
-  return differsOnlyInLayout ? indentedDiff(before, after) : indentedDiff(old, fresh)
+  const differsOnlyInLayout =
+    shownBefore && shownAfter && Buffer.compare(shownBefore.value, shownAfter.value) === 0
+  return differsOnlyInLayout ? indentedDiff(before, after) : indentedDiff(shownBefore, shownAfter)
 }
 
 /**

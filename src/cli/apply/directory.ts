@@ -16,7 +16,7 @@ import { bytesText } from '../progress-bar.ts'
 export const sourceLimits = { names: 100_000, bytes: 128 * 1024 * 1024 } as const
 
 /** The contents of a source directory. Paths are relative to the directory, with `/` as the separator. */
-export type Directory = {
+export type DirectoryContents = {
   readonly files: ReadonlyMap<string, Buffer>
   /**
    * The subdirectories without any entry. A directory with a file such as `.gitkeep` is not listed, because
@@ -26,14 +26,14 @@ export type Directory = {
 }
 
 /** Reads all files below a directory. Rejects with one sentence that names the offending file. */
-export async function readDirectory(path: string): Promise<Directory> {
+export async function readDirectory(path: string): Promise<DirectoryContents> {
   for (;;) {
-    const root = await rootOf(path)
-    const directoryPromise = filesIn(root, path)
+    const root = await resolveRootDirectory(path)
+    const directoryPromise = readFilesBelow(root, path)
     await Promise.allSettled([directoryPromise])
     // Return the files only if the directory's real path is still the same. When Kubernetes updates a mounted
     // ConfigMap, it deletes the old directory, so the walk may have missed files and must be repeated.
-    if (root === (await rootOf(path))) return directoryPromise
+    if (root === (await resolveRootDirectory(path))) return directoryPromise
   }
 }
 
@@ -42,7 +42,7 @@ export async function readDirectory(path: string): Promise<Directory> {
  * `..data`, which points to a directory with all files of one version. If that link exists, its target is
  * returned.
  */
-async function rootOf(path: string): Promise<string> {
+async function resolveRootDirectory(path: string): Promise<string> {
   const root = await realpath(path)
   const dataLinkTarget = await realPathIfExists(join(root, '..data'))
   return dataLinkTarget !== undefined && /^\.\.[^./\\][^/\\]*$/.test(relative(root, dataLinkTarget))
@@ -50,44 +50,50 @@ async function rootOf(path: string): Promise<string> {
     : root
 }
 
-async function filesIn(root: string, shownRoot: string): Promise<Directory> {
+async function readFilesBelow(root: string, displayedRoot: string): Promise<DirectoryContents> {
   const emptyDirectories: string[] = []
   const files = new Map<string, Buffer>()
   const totalsSoFar = { names: 0, bytes: 0 }
-  const walk = async (directory: string, prefix: string, ancestors: readonly string[]): Promise<void> => {
+  const readSubdirectory = async (
+    directory: string,
+    prefix: string,
+    ancestorDirectories: readonly string[],
+  ): Promise<void> => {
     const entries = await readdir(directory, { encoding: 'buffer' })
     // Count a directory that contains only `.git` as empty, because it is a Git submodule whose checkout has
     // failed.
-    if (entries.every((bytes) => bytes.toString() === '.git')) emptyDirectories.push(prefix.slice(0, -1))
-    for (const bytes of entries) {
-      if (bytes.toString().startsWith('.')) continue
-      const name = prefix + bytes.toString()
-      const refusalError = (why: string) => new Error(`${join(shownRoot, name)} ${why}.`)
-      if (!isUtf8(bytes)) throw refusalError('must have a name in UTF-8')
-      const target = await realPathIfExists(join(directory, bytes.toString()))
-      if (target === undefined) throw refusalError('is a link that leads nowhere: remove it')
-      const pathSegments = relative(root, target).split(sep)
+    if (entries.every((nameBytes) => nameBytes.toString() === '.git'))
+      emptyDirectories.push(prefix.slice(0, -1))
+    for (const nameBytes of entries) {
+      if (nameBytes.toString().startsWith('.')) continue
+      const name = prefix + nameBytes.toString()
+      const refusalError = (problem: string) => new Error(`${join(displayedRoot, name)} ${problem}.`)
+      if (!isUtf8(nameBytes)) throw refusalError('must have a name in UTF-8')
+      const resolvedPath = await realPathIfExists(join(directory, nameBytes.toString()))
+      if (resolvedPath === undefined) throw refusalError('is a link that leads nowhere: remove it')
+      const pathSegments = relative(root, resolvedPath).split(sep)
       if (pathSegments[0] === '..' || isAbsolute(pathSegments.join(sep)))
         throw refusalError('is a link that leaves the directory: replace it with a copy')
       // Refuse links to hidden files, because such a file may be secret. For example, .git/config has the
       // credentials of a CI job.
-      if (pathSegments.some((step) => step.startsWith('.')))
+      if (pathSegments.some((segment) => segment.startsWith('.')))
         throw refusalError('is a link to a name that begins with a dot: replace it with a copy')
-      if (ancestors.includes(target))
+      if (ancestorDirectories.includes(resolvedPath))
         throw refusalError('is a link to a directory that contains it: remove it')
-      const stats = await stat(target)
+      const stats = await stat(resolvedPath)
       totalsSoFar.names += 1
       totalsSoFar.bytes += stats.isFile() ? stats.size : 0
       if (totalsSoFar.names > sourceLimits.names || totalsSoFar.bytes > sourceLimits.bytes)
         throw refusalError(
           `takes the source beyond ${sourceLimits.names} files or ${bytesText(sourceLimits.bytes)}`,
         )
-      if (stats.isDirectory()) await walk(target, `${name}/`, [...ancestors, target])
-      else if (stats.isFile()) files.set(name, await readFile(target))
+      if (stats.isDirectory())
+        await readSubdirectory(resolvedPath, `${name}/`, [...ancestorDirectories, resolvedPath])
+      else if (stats.isFile()) files.set(name, await readFile(resolvedPath))
       else throw refusalError('must be a regular file or a directory')
     }
   }
-  await walk(root, '', [root])
+  await readSubdirectory(root, '', [root])
   return { files, emptyDirectories }
 }
 

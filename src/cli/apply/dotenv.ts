@@ -14,24 +14,29 @@ export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<
   const statementPattern =
     /[^\S\n]*(?:#[^\n]*|(?:export[ \t]+)?([\p{L}\p{N}_./-]+)[ \t]*=([ \t]*)(?:("[^"]*"|'[^']*'|`[^`]*`)[ \t]*(?:#[^\n]*)?|([^\n]*)))?(?:\n|$)/uy
   const fields = new Map<string, string>()
-  const checkName = duplicateNameChecker()
+  const refuseDuplicateName = duplicateNameChecker()
   let previousUnquotedValue = ''
   for (let line = 1; statementPattern.lastIndex < text.length; ) {
-    const [whole, name, blanks, quoted, unquoted] = statementPattern.exec(text) ?? []
-    if (whole === undefined)
+    const [statementText, name, spacesAfterEquals, quotedValue, unquotedValue] =
+      statementPattern.exec(text) ?? []
+    if (statementText === undefined)
       throw new LineError(line, 'a line must be NAME=value, or a comment that begins with #')
-    checkForWrappedBase64({ previousBare: previousUnquotedValue, statement: whole.trim() }, line, warnAtLine)
-    previousUnquotedValue = unquoted?.trim() ?? ''
+    checkForWrappedBase64(
+      { previousUnquotedValue: previousUnquotedValue, statement: statementText.trim() },
+      line,
+      warnAtLine,
+    )
+    previousUnquotedValue = unquotedValue?.trim() ?? ''
     if (name !== undefined) {
       requireMemory(4 * text.length + variableOverheadBytes * fields.size)
-      checkName(name, line)
-      const value = quoted ?? `${blanks}${unquoted}`.replace(/[ \t]#.*/s, '').trim()
-      const ambiguity = quoted === undefined ? ambiguityOfUnquoted(value) : ambiguityOfQuoted(value)
+      refuseDuplicateName(name, line)
+      const value = quotedValue ?? `${spacesAfterEquals}${unquotedValue}`.replace(/[ \t]#.*/s, '').trim()
+      const ambiguity = quotedValue === undefined ? ambiguityOfUnquoted(value) : ambiguityOfQuoted(value)
       if (ambiguity !== undefined)
         throw new LineError(line, `the value of ${name} ${ambiguity}`, `the value ${ambiguity}`)
       fields.set(name, parseEnv(`A=${value}\n`)['A'] ?? '')
     }
-    line += whole.split('\n').length - 1
+    line += statementText.split('\n').length - 1
   }
   return fields
 }
@@ -42,18 +47,21 @@ export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<
  * variable. The secret would be stored truncated, and its end would become the name of a key.
  */
 function checkForWrappedBase64(
-  { previousBare, statement }: { readonly previousBare: string; readonly statement: string },
+  {
+    previousUnquotedValue,
+    statement,
+  }: { readonly previousUnquotedValue: string; readonly statement: string },
   line: number,
   warnAtLine: WarnAtLine,
 ): void {
   const [, name, padding] = /^([\w/-]+)(=+)$/.exec(statement) ?? []
-  if (name === undefined || !/^[\w+/-]{60}$/.test(previousBare.slice(-60))) return
+  if (name === undefined || !/^[\w+/-]{60}$/.test(previousUnquotedValue.slice(-60))) return
   const advice = 'the base64 of the line before: join the lines, or write NAME="" for an empty variable'
   if (padding === '=') {
     // `NAME=` is also a normal empty variable, so check whether the name could really be the end of base64.
     // With one `=` of padding, the last group has three characters, and the third ends in two zero bits.
     const couldEndBase64 = name.length % 4 === 3 && /[AEIMQUYcgkosw048]$/.test(name)
-    if (!couldEndBase64 || /^[\da-f]+$/i.test(previousBare)) return
+    if (!couldEndBase64 || /^[\da-f]+$/i.test(previousUnquotedValue)) return
     const looksLikeVariableName = /^([A-Z_][A-Z\d_]*|[a-z_][a-z\d_]*|[A-Za-z][a-z]+([A-Z][a-z]{2,})*)$/.test(
       name,
     )

@@ -14,12 +14,12 @@ export class LineError extends Error {
    * The error message to print under `--hide-values`. It omits the field's name, because what looks like a
    * name may be part of a secret value.
    */
-  readonly withoutNames: string
+  readonly messageWithoutNames: string
 
-  constructor(line: number, message: string, withoutNames = message) {
+  constructor(line: number, message: string, messageWithoutNames = message) {
     super(message)
     this.line = line
-    this.withoutNames = withoutNames
+    this.messageWithoutNames = messageWithoutNames
   }
 }
 
@@ -37,11 +37,13 @@ const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown }
  * infinity and NaN.
  */
 export function exactNumber(text: string, line: number): unknown {
-  const [, sign, whole, fraction, exponent = ''] =
+  const [, sign, integerDigits, fractionDigits, exponent = ''] =
     /^(?:\+|(-))?(\d*)(?:\.(\d*))?(e[-+]?\d+)?$/i.exec(text) ?? []
-  if (whole === undefined)
+  if (integerDigits === undefined)
     throw new LineError(line, 'JSON has no infinity and no NaN, so put the value in quotes')
-  return rawJSON(`${sign ?? ''}${whole || '0'}${fraction ? `.${fraction}` : ''}${exponent}`)
+  return rawJSON(
+    `${sign ?? ''}${integerDigits || '0'}${fractionDigits ? `.${fractionDigits}` : ''}${exponent}`,
+  )
 }
 
 /**
@@ -85,5 +87,5 @@ export function duplicateNameChecker(): (name: string, line: number) => void {
 
 /** Converts a parser's error message to a clause: lower case at the start, and no final period. */
 export function messageAsClause(message: string): string {
-  return message.replace(/\.$/, '').replace(/^[A-Z](?=[a-z ])/, (firstLine) => firstLine.toLowerCase())
+  return message.replace(/\.$/, '').replace(/^[A-Z](?=[a-z ])/, (firstLetter) => firstLetter.toLowerCase())
 }

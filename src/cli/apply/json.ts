@@ -14,30 +14,30 @@ const heapBytesPerEscape = 100
 
 /** Returns the top-level fields of a JSON file. Throws a `LineError` or a `SizeError`. */
 export function jsonFields(text: string): Fields {
-  const body = parseSyntaxTree(text)
-  if (body.type !== 'Object')
-    throw new LineError(body.loc.start.line, 'the top level must be an object, whose names become keys')
-  return membersOf(body, text)
+  const rootNode = parseSyntaxTree(text)
+  if (rootNode.type !== 'Object')
+    throw new LineError(rootNode.loc.start.line, 'the top level must be an object, whose names become keys')
+  return fieldsOfObjectNode(rootNode, text)
 }
 
 /** Like `JSON.parse`, but throws a `LineError` for invalid JSON and for a repeated name. */
 export function parseJson(text: string): unknown {
-  return JSON.parse(JSON.stringify(toValue(parseSyntaxTree(text), text)))
+  return JSON.parse(JSON.stringify(valueOfNode(parseSyntaxTree(text), text)))
 }
 
 /** Estimates the memory that `jsonFields` and `parseJson` take for a text. */
 export function estimateJsonTreeBytes(text: string): number {
-  let bytes = 4 * text.length
+  let estimatedBytes = 4 * text.length
   let isInString = false
-  for (let at = 0; at < text.length; at++) {
-    const character = text.charAt(at)
+  for (let index = 0; index < text.length; index++) {
+    const character = text.charAt(index)
     if (character === '"') isInString = !isInString
     else if (character === '\\') {
-      bytes += heapBytesPerEscape
-      at += 1
-    } else if (!isInString) bytes += heapBytesByPunctuation[character] ?? 0
+      estimatedBytes += heapBytesPerEscape
+      index += 1
+    } else if (!isInString) estimatedBytes += heapBytesByPunctuation[character] ?? 0
   }
-  return bytes
+  return estimatedBytes
 }
 
 function parseSyntaxTree(text: string): ValueNode {
@@ -65,24 +65,24 @@ function syntaxErrorCauseAt(text: string, offset: number): string {
   return text.trim() === '' ? ', because the file is empty' : ''
 }
 
-function membersOf({ members }: ObjectNode, text: string): Fields {
-  const checkName = duplicateNameChecker()
+function fieldsOfObjectNode({ members }: ObjectNode, text: string): Fields {
+  const refuseDuplicateName = duplicateNameChecker()
   return new Map(
     members.map(({ name, value }) => {
       const key = name.type === 'String' ? name.value : name.name
-      checkName(key, name.loc.start.line)
-      return [key, toValue(value, text)]
+      refuseDuplicateName(key, name.loc.start.line)
+      return [key, valueOfNode(value, text)]
     }),
   )
 }
 
-function toValue(node: ValueNode, text: string): unknown {
+function valueOfNode(node: ValueNode, text: string): unknown {
   const { start, end } = node.loc
   switch (node.type) {
     case 'Object':
-      return Object.fromEntries(membersOf(node, text))
+      return Object.fromEntries(fieldsOfObjectNode(node, text))
     case 'Array':
-      return node.elements.map(({ value }) => toValue(value, text))
+      return node.elements.map(({ value }) => valueOfNode(value, text))
     case 'String':
     case 'Boolean':
       return node.value

@@ -14,18 +14,18 @@ import type { Entry } from '../../sdk/types.ts'
 import { bytesText, keysText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
 import { differenceLines } from './difference.ts'
-import type { Content, Source } from './source.ts'
+import type { Source, SourceValue } from './source.ts'
 
-type Change = {
+type PlannedChange = {
   readonly key: string
   readonly action: 'create' | 'overwrite' | 'delete'
   /** The new value. Undefined for a delete. */
-  readonly content: Content | undefined
+  readonly content: SourceValue | undefined
   /**
    * The difference between the old and the new value, as lines to print. The plan keeps these lines instead
    * of the old value, because a thousand old values could fill the memory.
    */
-  readonly lines: readonly string[]
+  readonly diffLines: readonly string[]
 }
 
 export type PlanOptions = {
@@ -40,15 +40,15 @@ export type Plan = {
   readonly store: RemoteStore
   readonly options: PlanOptions
   /** The changes, sorted by key. */
-  readonly changes: readonly Change[]
+  readonly changes: readonly PlannedChange[]
   /** The keys that already match the source. */
-  readonly unchanged: readonly string[]
+  readonly unchangedKeys: readonly string[]
   /**
    * The number of keys under the prefix that are not in the source. They are kept, because `--prune` is off.
    */
-  readonly others: number
+  readonly keptKeyCount: number
   /** The revision of each changed and unchanged key when it was compared; 0 for a missing key. */
-  readonly revisions: ReadonlyMap<string, number>
+  readonly revisionByKey: ReadonlyMap<string, number>
 }
 
 /**
@@ -61,16 +61,16 @@ export async function makePlan(store: RemoteStore, source: Source, options: Plan
     Array.from(source.values, ([name, content]) => [prefix + name, content]),
   )
   for (const [key, content] of contentsNotYetCompared) checkWritable(key, content, options)
-  const changes: Change[] = []
-  const unchanged: string[] = []
-  const revisions = new Map<string, number>()
-  let otherKeyCount = 0
+  const changes: PlannedChange[] = []
+  const unchangedKeys: string[] = []
+  const revisionByKey = new Map<string, number>()
+  let keptKeyCount = 0
   let changeCount = 0
-  const addChange = (key: string, current: Entry | undefined, content: Content | undefined): void => {
+  const addChange = (key: string, storedEntry: Entry | undefined, content: SourceValue | undefined): void => {
     if (++changeCount > operationLimits.operations) return
-    const action = content === undefined ? 'delete' : current === undefined ? 'create' : 'overwrite'
-    changes.push({ key, action, content, lines: hideValues ? [] : differenceLines(current, content) })
-    revisions.set(key, current?.revision ?? 0)
+    const action = content === undefined ? 'delete' : storedEntry === undefined ? 'create' : 'overwrite'
+    changes.push({ key, action, content, diffLines: hideValues ? [] : differenceLines(storedEntry, content) })
+    revisionByKey.set(key, storedEntry?.revision ?? 0)
   }
   for await (const entry of store.entries({ prefix })) {
     const { key } = entry
@@ -82,10 +82,10 @@ export async function makePlan(store: RemoteStore, source: Source, options: Plan
           `The key ${printable(key)} belongs to a lease: remove it from the source, or delete the key.`,
         )
     } else if (content !== undefined && matchesSource(entry, content)) {
-      unchanged.push(key)
-      revisions.set(key, entry.revision)
+      unchangedKeys.push(key)
+      revisionByKey.set(key, entry.revision)
     } else if (content !== undefined || prune) addChange(key, entry, content)
-    else otherKeyCount += 1
+    else keptKeyCount += 1
   }
   for (const [key, content] of contentsNotYetCompared) addChange(key, undefined, content)
   if (changeCount > operationLimits.operations)
@@ -93,12 +93,19 @@ export async function makePlan(store: RemoteStore, source: Source, options: Plan
       `The difference has ${keysText(changeCount)}, but one transaction takes at most ${operationLimits.operations}: ${splitAdvice}.`,
     )
   changes.sort((one, other) => Buffer.compare(Buffer.from(one.key), Buffer.from(other.key)))
-  return { store, options, changes, unchanged, others: otherKeyCount, revisions }
+  return {
+    store,
+    options,
+    changes,
+    unchangedKeys: unchangedKeys,
+    keptKeyCount: keptKeyCount,
+    revisionByKey: revisionByKey,
+  }
 }
 
 const splitAdvice = 'apply the source in parts, each under a prefix of its own'
 
-function checkWritable(key: string, { value }: Content, { maxValueBytes }: PlanOptions): void {
+function checkWritable(key: string, { value }: SourceValue, { maxValueBytes }: PlanOptions): void {
   if (isLockKey(key)) throw new Error(`The key ${printable(key)} is reserved for locks: rename it.`)
   if (!key.isWellFormed()) throw new Error(`The key ${printable(key)} is not valid Unicode: rename it.`)
   if (value.length > maxValueBytes)
@@ -116,7 +123,7 @@ function isLeasedOrLock({ key, leased }: { readonly key: string; readonly leased
  * Whether a stored key already equals the source, and so needs no write. A key with a TTL always needs a
  * write that removes the TTL, because the keys of a source must not expire.
  */
-function matchesSource(entry: Entry, { value, contentType }: Content): boolean {
+function matchesSource(entry: Entry, { value, contentType }: SourceValue): boolean {
   return entry.expires === undefined && entry.contentType === contentType && value.equals(entry.value)
 }
 
@@ -124,11 +131,14 @@ function matchesSource(entry: Entry, { value, contentType }: Content): boolean {
  * Writes the plan's changes, and resolves with the transaction's revision. Resolves with undefined, and
  * writes nothing, if a key has changed.
  */
-export async function commit(client: Client, plan: Plan): Promise<number | undefined> {
-  const { store, changes, unchanged, revisions } = plan
+export async function commitPlan(client: Client, plan: Plan): Promise<number | undefined> {
+  const { store, changes, unchangedKeys, revisionByKey } = plan
   // The transaction also checks the revisions of the unchanged keys, as many as its size limit allows.
   // Otherwise two concurrent applies could leave a mix of their sources in the store.
-  const guardedKeys = [...changes.map(({ key }) => key), ...unchanged].slice(0, operationLimits.operations)
+  const guardedKeys = [...changes.map(({ key }) => key), ...unchangedKeys].slice(
+    0,
+    operationLimits.operations,
+  )
   const writes = changes.map(({ key, content }) =>
     content === undefined
       ? op.delete(store.name, key)
@@ -136,7 +146,7 @@ export async function commit(client: Client, plan: Plan): Promise<number | undef
   )
   const { succeeded, revision } = await client
     .transaction()
-    .if(...guardedKeys.map((key) => check.revision(store.name, key, revisions.get(key) ?? 0)))
+    .if(...guardedKeys.map((key) => check.revision(store.name, key, revisionByKey.get(key) ?? 0)))
     .onSuccess(...writes)
     .commit()
     .catch((error: unknown) => {
@@ -169,20 +179,20 @@ function explainCommitError(error: TrivetError, keys: readonly string[]): Trivet
  * under the prefix count too. After the commit, pass its revision as `commitRevision`. Writes from that
  * revision on are then ignored, because they did not race with the commit.
  */
-export async function keysChangedSincePlan(plan: Plan, committed?: number): Promise<readonly string[]> {
+export async function keysChangedSincePlan(plan: Plan, commitRevision?: number): Promise<readonly string[]> {
   const { prefix, prune } = plan.options
-  const expectedRevisions = new Map(plan.revisions)
+  const expectedRevisions = new Map(plan.revisionByKey)
   const changedKeys: string[] = []
   for await (const { keys } of plan.store.pages({ prefix })) {
     for (const metadata of keys) {
-      const revision =
+      const expectedRevision =
         expectedRevisions.get(metadata.key) ?? (prune && !isLeasedOrLock(metadata) ? 0 : metadata.revision)
       expectedRevisions.delete(metadata.key)
-      if (metadata.revision !== revision && metadata.revision < (committed ?? Number.POSITIVE_INFINITY))
+      if (metadata.revision !== expectedRevision && metadata.revision < (commitRevision ?? Number.POSITIVE_INFINITY))
         changedKeys.push(metadata.key)
     }
   }
-  if (committed === undefined)
-    for (const [key, revision] of expectedRevisions) if (revision !== 0) changedKeys.push(key)
+  if (commitRevision === undefined)
+    for (const [key, expectedRevision] of expectedRevisions) if (expectedRevision !== 0) changedKeys.push(key)
   return changedKeys
 }

@@ -46,18 +46,21 @@ export function checkDeletes(plan: Plan, source: Source, maxDeletes: number | un
  */
 function emptyDirectoryWarning(names: readonly string[], prefix: string, source: Source): string | undefined {
   const emptyDirectories = new Set(source.emptyDirectories)
-  const directoryOf = (name: string): string | undefined =>
+  const emptyDirectoryContaining = (name: string): string | undefined =>
     Array.from(name.matchAll(/\//g), ({ index }) => name.slice(0, index)).find((path) =>
       emptyDirectories.has(path),
     )
-  const directories = new Set(names.flatMap((name) => directoryOf(name) ?? []))
-  if (directories.size === 0) return undefined
-  const keys = names.filter((name) => directoryOf(name) !== undefined).map((name) => prefix + name)
-  return `--prune would delete ${keyList(keys)}, because the source has no file in ${keyList([...directories])}: a submodule may not be checked out.`
+  const affectedDirectories = new Set(names.flatMap((name) => emptyDirectoryContaining(name) ?? []))
+  if (affectedDirectories.size === 0) return undefined
+  const keys = names
+    .filter((name) => emptyDirectoryContaining(name) !== undefined)
+    .map((name) => prefix + name)
+  return `--prune would delete ${keyList(keys)}, because the source has no file in ${keyList([...affectedDirectories])}: a submodule may not be checked out.`
 }
 
 function unrelatedKeysWarning(names: readonly string[], prefix: string, source: Source): string | undefined {
-  const formatKeyList = (some: readonly string[]): string => keyList(some.map((name) => prefix + name))
+  const formatKeyList = (someNames: readonly string[]): string =>
+    keyList(someNames.map((name) => prefix + name))
   if (lacksTrailingSeparator(prefix) && names.length > 0) {
     const namesWithoutSeparator = names.filter((name) => !/^[/:]/.test(name))
     return namesWithoutSeparator.length > 0

@@ -14,7 +14,7 @@ import { estimateJsonTreeBytes, parseJson } from './json.ts'
 import { requireMemory } from './memory.ts'
 import { parseFile, type Source, withPathInMessage } from './source.ts'
 
-const maxErrors = 20
+const maxPrintedViolations = 20
 
 /**
  * The validator for each JSON Schema draft, by the middle part of its `$schema` URL. A URL without a draft
@@ -52,8 +52,8 @@ export async function checkSchema(
   // part of a secret value, so it is shown only if the schema contains it too.
   const displayName = (name: string): string =>
     !hideValues || schemaText.includes(JSON.stringify(name)) ? name : '*'
-  const lines = errors.slice(0, maxErrors).map((error) => formatViolation(error, displayName))
-  if (errors.length > maxErrors) lines.push(`and ${errors.length - maxErrors} more`)
+  const lines = errors.slice(0, maxPrintedViolations).map((error) => formatViolation(error, displayName))
+  if (errors.length > maxPrintedViolations) lines.push(`and ${errors.length - maxPrintedViolations} more`)
   throw new Error([`The source does not match the schema ${schemaPath}:`, ...lines].join('\n  '))
 }
 
@@ -62,14 +62,14 @@ export async function checkSchema(
  * an eighth of the memory of its syntax tree.
  */
 function requireMemoryForValues({ values }: Source): void {
-  let bytes = 0
+  let estimatedBytes = 0
   try {
     for (const { value, contentType } of values.values()) {
-      bytes += 2 * value.length
-      requireMemory(bytes)
-      if (contentType === jsonType) bytes += estimateJsonTreeBytes(value.toString()) / 8
+      estimatedBytes += 2 * value.length
+      requireMemory(estimatedBytes)
+      if (contentType === jsonType) estimatedBytes += estimateJsonTreeBytes(value.toString()) / 8
     }
-    requireMemory(bytes)
+    requireMemory(estimatedBytes)
   } catch (error) {
     throw withPathInMessage('With --schema, the source', error)
   }
@@ -117,18 +117,18 @@ function formatViolation(
 ): string {
   if (instancePath === '' && keyword === 'type')
     return 'the schema must describe an object; put a rule for every value under additionalProperties'
-  const [key = '', ...inner] = instancePath
+  const [key = '', ...nestedSegments] = instancePath
     .slice(1)
     .split('/')
-    .map((step) => step.replaceAll('~1', '/').replaceAll('~0', '~'))
-  const path = [key, ...inner.map(displayName)].join('/')
+    .map((segment) => segment.replaceAll('~1', '/').replaceAll('~0', '~'))
+  const path = [key, ...nestedSegments.map(displayName)].join('/')
   const unexpectedProperty = params['additionalProperty'] ?? params['unevaluatedProperty']
-  const detail =
+  const namesOrValuesToShow =
     unexpectedProperty === undefined
       ? params['allowedValues']
       : instancePath === ''
         ? unexpectedProperty
         : displayName(unexpectedProperty)
-  const suffix = detail === undefined ? '' : `: ${JSON.stringify(detail)}`
+  const suffix = namesOrValuesToShow === undefined ? '' : `: ${JSON.stringify(namesOrValuesToShow)}`
   return `${instancePath === '' ? 'the source' : printable(path)} ${message}${suffix}`
 }

@@ -19,12 +19,12 @@ import { requireMemory, SizeError } from './memory.ts'
 import { tomlFields } from './toml.ts'
 import { yamlFields } from './yaml.ts'
 
-export type Content = { readonly value: Buffer; readonly contentType: string }
+export type SourceValue = { readonly value: Buffer; readonly contentType: string }
 
 export type Source = {
   readonly type: 'directory' | 'file'
   /** The source's values. The map's keys are the store's keys without the `--prefix`. */
-  readonly values: ReadonlyMap<string, Content>
+  readonly values: ReadonlyMap<string, SourceValue>
   readonly emptyDirectories: readonly string[]
 }
 
@@ -37,12 +37,15 @@ const heapBytesPerKey = 500
 const textContentType = 'text/plain; charset=utf-8'
 
 const readersByFormat: Readonly<
-  Record<Format, { readonly names: RegExp; readonly read: (text: string, warnAtLine: WarnAtLine) => Fields }>
+  Record<
+    Format,
+    { readonly fileNamePattern: RegExp; readonly read: (text: string, warnAtLine: WarnAtLine) => Fields }
+  >
 > = {
-  yaml: { names: /\.ya?ml$/i, read: yamlFields },
-  json: { names: /\.json$/i, read: jsonFields },
-  toml: { names: /\.toml$/i, read: tomlFields },
-  env: { names: /\.env$|^\.env\./i, read: dotenvFields },
+  yaml: { fileNamePattern: /\.ya?ml$/i, read: yamlFields },
+  json: { fileNamePattern: /\.json$/i, read: jsonFields },
+  toml: { fileNamePattern: /\.toml$/i, read: tomlFields },
+  env: { fileNamePattern: /\.env$|^\.env\./i, read: dotenvFields },
 }
 
 /**
@@ -62,11 +65,11 @@ export async function readSource(
   }
   const reader = format
     ? readersByFormat[format]
-    : Object.values(readersByFormat).find(({ names }) => names.test(basename(path)))
+    : Object.values(readersByFormat).find(({ fileNamePattern }) => fileNamePattern.test(basename(path)))
   if (reader === undefined)
     throw new Error(`The name ${path} does not tell the format: pass --format yaml, json, toml or env.`)
   const bytes = await readWithSizeLimit(path)
-  const contentOf = (field: unknown): Content =>
+  const contentOf = (field: unknown): SourceValue =>
     reader === readersByFormat.env
       ? { value: Buffer.from(String(field)), contentType: textContentType }
       : { value: Buffer.from(JSON.stringify(field)), contentType: jsonType }
@@ -103,7 +106,7 @@ export function parseFile<Result>(
     if (error instanceof LineError) {
       const hint = pasteOrMergeHintFor(normalizedText.split('\n', error.line).at(-1) ?? '')
       throw new Error(
-        `${path}, line ${error.line}: ${hideValues ? error.withoutNames : error.message}${hint}.`,
+        `${path}, line ${error.line}: ${hideValues ? error.messageWithoutNames : error.message}${hint}.`,
       )
     }
     if (error instanceof RangeError) throw new Error(`${path} is nested too deeply, or expands to too much.`)
@@ -153,5 +156,5 @@ function checkSourceSize(bytes: number): void {
 
 function contentTypeOf(name: string, value: Buffer): string {
   if (!isUtf8(value) || value.includes(0)) return defaultContentType
-  return readersByFormat.json.names.test(name) ? jsonType : textContentType
+  return readersByFormat.json.fileNamePattern.test(name) ? jsonType : textContentType
 }

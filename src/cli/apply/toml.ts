@@ -36,21 +36,21 @@ export function tomlFields(text: string, warnAtLine: WarnAtLine): Fields {
     parse(text, { integersAsBigInt: true })
   } catch (error) {
     if (!(error instanceof TomlError)) throw error
-    const [, cause = ''] = /: (.*)/.exec(error.message) ?? []
-    const syntaxMessage = `this is not valid TOML at column ${error.column} (${messageAsClause(cause)})`
+    const [, causeText = ''] = /: (.*)/.exec(error.message) ?? []
+    const syntaxMessage = `this is not valid TOML at column ${error.column} (${messageAsClause(causeText)})`
     throw new LineError(
       error.line,
-      cause.includes('redefine') ? 'a name is repeated, so remove one' : syntaxMessage,
+      causeText.includes('redefine') ? 'a name is repeated, so remove one' : syntaxMessage,
     )
   }
-  const { indexed, values } = replaceLiteralsWithIndexes(text, warnAtLine)
+  const { indexedText, values } = replaceLiteralsWithIndexes(text, warnAtLine)
   const withExactValues = (node: unknown): unknown => {
     if (typeof node === 'number') return values[node]
     if (typeof node !== 'object' || node === null) return node
     if (Array.isArray(node)) return node.map(withExactValues)
     return Object.fromEntries(Object.entries(node).map(([name, field]) => [name, withExactValues(field)]))
   }
-  return new Map(Object.entries(parse(indexed)).map(([name, field]) => [name, withExactValues(field)]))
+  return new Map(Object.entries(parse(indexedText)).map(([name, field]) => [name, withExactValues(field)]))
 }
 
 /**
@@ -58,14 +58,18 @@ export function tomlFields(text: string, warnAtLine: WarnAtLine): Fields {
  * bracket, and each dot in a name, creates a table or an array.
  */
 function requireMemoryForTables(text: string): void {
-  let bytes = 6 * text.length
+  let estimatedBytes = 6 * text.length
   for (const [token] of text.matchAll(tokenPattern)) {
     const isStringOrComment = /^["'#]/.test(token)
     const costlyCharacter = isStringOrComment ? '\\' : '.'
-    bytes += token === '[' || token === '{' ? 600 : 130
-    for (let at = token.indexOf(costlyCharacter); at !== -1; at = token.indexOf(costlyCharacter, at + 1))
-      bytes += isStringOrComment ? 100 : 600
-    requireMemory(bytes)
+    estimatedBytes += token === '[' || token === '{' ? 600 : 130
+    for (
+      let index = token.indexOf(costlyCharacter);
+      index !== -1;
+      index = token.indexOf(costlyCharacter, index + 1)
+    )
+      estimatedBytes += isStringOrComment ? 100 : 600
+    requireMemory(estimatedBytes)
   }
 }
 
@@ -76,26 +80,26 @@ function requireMemoryForTables(text: string): void {
 function replaceLiteralsWithIndexes(
   text: string,
   warnAtLine: WarnAtLine,
-): { readonly indexed: string; readonly values: readonly unknown[] } {
+): { readonly indexedText: string; readonly values: readonly unknown[] } {
   const values: unknown[] = []
   /** The brackets of the open arrays and inline tables. */
   const openBrackets: string[] = []
   let previousToken = ''
   let line = 1
   const indexedText = text.replace(tokenPattern, (token) => {
-    const isValue = previousToken === '=' || openBrackets.at(-1) === '['
+    const isInValuePosition = previousToken === '=' || openBrackets.at(-1) === '['
     previousToken = token
     line += token.split('\n').length - 1
     if (token === ']' || token === '}') openBrackets.pop()
-    else if (isValue && (token === '[' || token === '{')) openBrackets.push(token)
-    else if (isValue && /^([\d+-]|inf|nan)/.test(token))
-      return String(values.push(literalOf(token, line, warnAtLine)) - 1)
+    else if (isInValuePosition && (token === '[' || token === '{')) openBrackets.push(token)
+    else if (isInValuePosition && /^([\d+-]|inf|nan)/.test(token))
+      return String(values.push(exactValueOf(token, line, warnAtLine)) - 1)
     return token
   })
-  return { indexed: indexedText, values }
+  return { indexedText, values }
 }
 
-function literalOf(token: string, line: number, warnAtLine: WarnAtLine): unknown {
+function exactValueOf(token: string, line: number, warnAtLine: WarnAtLine): unknown {
   if (/^\d+[-:]/.test(token)) return token
   return exactNumber(toDecimalText(token.replaceAll('_', ''), line, warnAtLine), line)
 }

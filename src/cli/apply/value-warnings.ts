@@ -48,8 +48,8 @@ function warnOfSuspiciousFiles({ values }: Source): void {
     if (check !== undefined) warn(`${check.message}: ${keyList(files.map(([name]) => name))}.`)
 }
 
-function hasLineStartingWith(value: Buffer, start: string): boolean {
-  return value.toString('latin1', 0, start.length) === start || value.includes(`\n${start}`)
+function hasLineStartingWith(value: Buffer, linePrefix: string): boolean {
+  return value.toString('latin1', 0, linePrefix.length) === linePrefix || value.includes(`\n${linePrefix}`)
 }
 
 function isJson(key: string, value: Buffer): boolean {

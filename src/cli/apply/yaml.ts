@@ -71,7 +71,7 @@ const heapBytesByTokenType: Readonly<Partial<Record<CST.TokenType, number>>> & {
   other: 75,
 }
 
-type Value = {
+type YamlValue = {
   /** The value in a form that `JSON.stringify` accepts. */
   readonly json: unknown
   /**
@@ -83,19 +83,19 @@ type Value = {
    * The fields that this value contributes to a YAML merge (`<<`). Set only for a mapping, or a list of
    * mappings.
    */
-  readonly members?: readonly Member[]
+  readonly members?: readonly MappingMember[]
 }
 
-type Member =
+type MappingMember =
   | { readonly type: 'field'; readonly name: string; readonly json: unknown }
-  | { readonly type: 'merge'; readonly members: readonly Member[] }
+  | { readonly type: 'merge'; readonly members: readonly MappingMember[] }
 
 type ReadContext = {
   /**
    * The value of each YAML anchor, by its name. It is `open` while that value is still being read, which
    * reveals an alias inside its own anchor.
    */
-  readonly anchors: Map<string, { value: Value | 'open' }>
+  readonly anchors: Map<string, { value: YamlValue | 'open' }>
   readonly lineOf: (node: ParsedNode) => number
   readonly warnAtLine: WarnAtLine
 }
@@ -105,19 +105,22 @@ export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
   requireMemoryForTree(text)
   const lineCounter = new LineCounter()
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line
-  const { contents, errors, warnings } = documentOf(text, lineCounter)
-  const problem = errors[0] ?? warnings[0]
-  if (problem !== undefined) {
+  const { contents, errors, warnings } = parseYamlDocument(text, lineCounter)
+  const firstProblem = errors[0] ?? warnings[0]
+  if (firstProblem !== undefined) {
     // Keep only the part of the parser's message before the colon. The rest quotes the file, which may
     // contain secrets.
-    const [message = ''] = problem.message.split(': ')
-    throw new LineError(lineAt(problem.pos[0]), messagesByErrorCode[problem.code] ?? messageAsClause(message))
+    const [message = ''] = firstProblem.message.split(': ')
+    throw new LineError(
+      lineAt(firstProblem.pos[0]),
+      messagesByErrorCode[firstProblem.code] ?? messageAsClause(message),
+    )
   }
   if (contents === null || (isScalar(contents) && contents.value === null)) return new Map()
   if (!isMap(contents))
     throw new LineError(lineAt(contents.range[0]), 'the top level must have lines such as "name: value"')
   const lineOf = (node: ParsedNode): number => lineAt(node.range[0])
-  const { members = [], bytes } = toValue(contents, { anchors: new Map(), lineOf, warnAtLine })
+  const { members = [], bytes } = readNode(contents, { anchors: new Map(), lineOf, warnAtLine })
   // Serializing the values needs up to four times their size. A JSON string may take two bytes per character,
   // and is copied once before it is converted to bytes.
   requireMemory(4 * bytes)
@@ -127,10 +130,10 @@ export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
         lineOf(key),
         'a name without a value is stored as null: write "" for an empty text, and quote a value that begins with # or &',
       )
-  return new Map(Object.entries(objectOf(members)))
+  return new Map(Object.entries(buildObject(members)))
 }
 
-function documentOf(text: string, lineCounter: LineCounter): Document.Parsed {
+function parseYamlDocument(text: string, lineCounter: LineCounter): Document.Parsed {
   // Disable stack traces, because the library creates an error for each wrong token, and their traces would
   // take more memory than the tree.
   const { stackTraceLimit } = Error
@@ -155,31 +158,32 @@ function documentOf(text: string, lineCounter: LineCounter): Document.Parsed {
  * not fit. The lexer keeps no tokens in memory, so this check works for a file of any size.
  */
 function requireMemoryForTree(text: string): void {
-  let bytes = 2 * text.length
+  let estimatedBytes = 2 * text.length
   let previousTokenType: CST.TokenType | null = null
   for (const token of new Lexer().lex(text)) {
     // A token that follows the lexer's `scalar` marker is the scalar's text. Do not classify that token,
     // because arbitrary text may look like any type of token.
     const type: CST.TokenType | null = previousTokenType === 'scalar' ? null : CST.tokenType(token)
-    bytes += (type && heapBytesByTokenType[type]) ?? heapBytesByTokenType.other
+    estimatedBytes += (type && heapBytesByTokenType[type]) ?? heapBytesByTokenType.other
     // Add the memory for building a scalar's text. The `yaml` library concatenates a double-quoted scalar
     // character by character, and other scalars line by line.
-    if (type === 'double-quoted-scalar') bytes += 32 * token.length
+    if (type === 'double-quoted-scalar') estimatedBytes += 32 * token.length
     else if (type !== 'newline')
-      for (let at = token.indexOf('\n'); at !== -1; at = token.indexOf('\n', at + 1)) bytes += 200
-    requireMemory(bytes)
+      for (let index = token.indexOf('\n'); index !== -1; index = token.indexOf('\n', index + 1))
+        estimatedBytes += 200
+    requireMemory(estimatedBytes)
     previousTokenType = type
   }
 }
 
-function toValue(node: ParsedNode | null, context: ReadContext): Value {
+function readNode(node: ParsedNode | null, context: ReadContext): YamlValue {
   if (node === null) return { json: null, bytes: 4 }
   if (isAlias(node)) return resolveAlias(node, context)
-  const anchor: { value: Value | 'open' } = { value: 'open' }
+  const anchor: { value: YamlValue | 'open' } = { value: 'open' }
   if (node.anchor !== undefined) context.anchors.set(node.anchor, anchor)
-  if (isMap(node)) anchor.value = mappingOf(node.items, context)
-  else if (isSeq(node)) anchor.value = listOf(node.items, context)
-  else anchor.value = scalarOf(node, context)
+  if (isMap(node)) anchor.value = readMapping(node.items, context)
+  else if (isSeq(node)) anchor.value = readList(node.items, context)
+  else anchor.value = readScalar(node, context)
   if (anchor.value.bytes > sourceLimits.bytes)
     throw new LineError(
       context.lineOf(node),
@@ -188,7 +192,7 @@ function toValue(node: ParsedNode | null, context: ReadContext): Value {
   return anchor.value
 }
 
-function resolveAlias(alias: Alias.Parsed, { anchors, lineOf }: ReadContext): Value {
+function resolveAlias(alias: Alias.Parsed, { anchors, lineOf }: ReadContext): YamlValue {
   const value = anchors.get(alias.source)?.value
   if (value === undefined)
     throw new LineError(lineOf(alias), 'an alias has no anchor, so put a value that begins with * in quotes')
@@ -196,47 +200,47 @@ function resolveAlias(alias: Alias.Parsed, { anchors, lineOf }: ReadContext): Va
   return value
 }
 
-function listOf(nodes: readonly ParsedNode[], context: ReadContext): Value {
-  const items = nodes.map((node) => toValue(node, context))
+function readList(nodes: readonly ParsedNode[], context: ReadContext): YamlValue {
+  const items = nodes.map((node) => readNode(node, context))
   const bytes = items.reduce((sum, item) => sum + item.bytes + 1, 2)
   const json = items.map((item) => item.json)
   if (items.some((item) => item.members === undefined || Array.isArray(item.json))) return { json, bytes }
   return { json, bytes, members: items.map(({ members = [] }) => ({ type: 'merge', members })) }
 }
 
-function mappingOf(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], context: ReadContext): Value {
-  const checkName = duplicateNameChecker()
-  const members: Member[] = []
+function readMapping(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], context: ReadContext): YamlValue {
+  const refuseDuplicateName = duplicateNameChecker()
+  const members: MappingMember[] = []
   let bytes = 2
   for (const pair of pairs) {
     const line = context.lineOf(pair.key)
-    const key = toValue(pair.key, context)
+    const key = readNode(pair.key, context)
     const name = String(key.json ?? '')
-    const isPlain = isScalar(pair.key) && pair.key.type === 'PLAIN'
-    checkName(name, line)
+    const isUnquotedName = isScalar(pair.key) && pair.key.type === 'PLAIN'
+    refuseDuplicateName(name, line)
     // Refuse a name that begins or ends with whitespace. That is usually a no-break space, which looks like
     // indentation, but which YAML reads as part of the name.
-    if (isPlain && name !== name.trim())
+    if (isUnquotedName && name !== name.trim())
       throw new LineError(line, 'a name must not begin or end with a blank')
-    const value = toValue(pair.value, context)
+    const value = readNode(pair.value, context)
     bytes += key.bytes + value.bytes + 2
-    if (!isPlain || name !== '<<') members.push({ type: 'field', name, json: value.json })
+    if (!isUnquotedName || name !== '<<') members.push({ type: 'field', name, json: value.json })
     else if (value.members !== undefined) members.push({ type: 'merge', members: value.members })
     else throw new LineError(line, 'the value of << must be a mapping, or a list of mappings')
   }
   // A YAML merge (`<<`) copies fields, which could fill the memory before the source's size is checked. So a
   // mapping with a merge is built only when it is serialized.
   const hasMerge = members.some(({ type }) => type === 'merge')
-  return { json: hasMerge ? { toJSON: () => objectOf(members) } : objectOf(members), bytes, members }
+  return { json: hasMerge ? { toJSON: () => buildObject(members) } : buildObject(members), bytes, members }
 }
 
 /**
  * Builds an object from a mapping's members. The mapping's own fields override merged fields. Among merged
  * fields with the same name, the first wins.
  */
-function objectOf(members: readonly Member[]): Readonly<Record<string, unknown>> {
+function buildObject(members: readonly MappingMember[]): Readonly<Record<string, unknown>> {
   const fields = new Map<string, { readonly position: number; json: unknown }>()
-  const addMembers = (mapping: readonly Member[]): void => {
+  const addMembers = (mapping: readonly MappingMember[]): void => {
     const firstPosition = fields.size
     for (const member of mapping) {
       if (member.type === 'merge') {
@@ -252,13 +256,13 @@ function objectOf(members: readonly Member[]): Readonly<Record<string, unknown>>
   return Object.fromEntries(Array.from(fields, ([name, { json }]) => [name, json]))
 }
 
-function scalarOf(scalar: Scalar.Parsed, { lineOf, warnAtLine }: ReadContext): Value {
+function readScalar(scalar: Scalar.Parsed, { lineOf, warnAtLine }: ReadContext): YamlValue {
   const isNumber = typeof scalar.value === 'number' || typeof scalar.value === 'bigint'
-  const json = isNumber ? numberOf(scalar.source, lineOf(scalar), warnAtLine) : scalar.value
+  const json = isNumber ? readNumber(scalar.source, lineOf(scalar), warnAtLine) : scalar.value
   return { json, bytes: Buffer.byteLength(JSON.stringify(json)) }
 }
 
-function numberOf(source: string, line: number, warnAtLine: WarnAtLine): unknown {
+function readNumber(source: string, line: number, warnAtLine: WarnAtLine): unknown {
   // Refuse a leading 0 or +, because postal codes, phone numbers and file modes look like this and are not
   // meant as numbers.
   if (/^(\+|-?0\d)/.test(source))

@@ -8,9 +8,9 @@ import { Me } from '../../protocol/tokens.ts'
 import { Administration } from '../../sdk/administration.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import type { ApiRequest } from '../../sdk/transport/call.ts'
-import { parseEndpoints, urlAt } from '../../sdk/transport/endpoints.ts'
+import { buildUrl, parseEndpoints } from '../../sdk/transport/endpoints.ts'
 import { Requester } from '../../sdk/transport/requester.ts'
-import { read, readBySchema } from '../../sdk/transport/responses.ts'
+import { parseResponse, readBySchema } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,
   classifyResponse,
@@ -44,7 +44,7 @@ export class ApiClient implements Disposable {
 
   /** Sends a request, and returns its JSON body. Rejects with the same errors as the SDK's methods. */
   async request(request: ApiRequest): Promise<Body> {
-    return read(await this.#requester.send(request), request.effect !== 'none', (fields) => fields)
+    return parseResponse(await this.#requester.send(request), request.effect !== 'none', (fields) => fields)
   }
 
   /** Fetches the caller's token with its grants, and the cluster's time. */
@@ -62,7 +62,7 @@ export class ApiClient implements Disposable {
     let body: Body = {}
     const admin = new Administration(async (request) => {
       const response = await this.#requester.send(request)
-      body = read(response, request.effect !== 'none', (fields) => fields)
+      body = parseResponse(response, request.effect !== 'none', (fields) => fields)
       return response
     })
     const result = await call(admin)
@@ -123,13 +123,13 @@ export async function openStream(
   }
 }
 
-type Refusal = Extract<RetryDecision, { type: 'retry' | 'failed' }>
+type FailedAttempt = Extract<RetryDecision, { type: 'retry' | 'failed' }>
 
 async function tryEndpoint(
   { token, timeout }: ClusterAccess,
   { method, path, headers, body, effect }: StreamedRequest,
   endpoint: string,
-): Promise<({ readonly type: 'opened' } & StreamedResponse) | Refusal> {
+): Promise<({ readonly type: 'opened' } & StreamedResponse) | FailedAttempt> {
   const bodyStream = body?.()
   const secret = typeof token === 'string' ? token : token()
   let response: Response
@@ -147,14 +147,16 @@ async function tryEndpoint(
       window: null,
       ...(bodyStream === undefined ? {} : { body: ReadableStream.from(bodyStream), duplex: 'half' }),
     } satisfies RequestInit & { duplex?: 'half' }
-    response = await fetch(urlAt(endpoint, path), requestInit)
+    response = await fetch(buildUrl(endpoint, path), requestInit)
   } catch (cause) {
-    return asRefusal(classifyFailure(cause, effect, endpoint))
+    return asFailedAttempt(classifyFailure(cause, effect, endpoint))
   }
   if (response.ok) return { type: 'opened', response, endpoint }
-  const { status, headers: fields } = response
-  const bytes = new Uint8Array(await response.arrayBuffer())
-  return asRefusal(classifyResponse({ status, headers: fields, body: bytes, endpoint }, effect))
+  const { status, headers: responseHeaders } = response
+  const responseBody = new Uint8Array(await response.arrayBuffer())
+  return asFailedAttempt(
+    classifyResponse({ status, headers: responseHeaders, body: responseBody, endpoint }, effect),
+  )
 }
 
 /**
@@ -166,10 +168,10 @@ function timeoutHeaderOf(timeout: string): string {
   return `${Math.floor(Math.min(timeouts.max, Math.max(timeouts.min, timeoutMs)))}ms`
 }
 
-function asRefusal(decision: RetryDecision): Refusal {
+function asFailedAttempt(decision: RetryDecision): FailedAttempt {
   if (decision.type === 'retry' || decision.type === 'failed') return decision
   const error = decision.type === 'expired' ? decision.error : undefined
-  return { type: 'failed', error, suspect: false, settled: false }
+  return { type: 'failed', error, mustPenaliseEndpoint: false, isFinalOutcome: false }
 }
 
 /** Yields the chunks of a response's body. Rejects if the connection breaks before the end. */

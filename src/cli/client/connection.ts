@@ -24,13 +24,13 @@ export type ConnectionOptions = {
   readonly timeout: string
 }
 
-type Token = string | (() => string)
+type TokenOrReader = string | (() => string)
 
 /** The endpoints that a command calls, and the token that it uses. */
 export type ClusterAccess = {
   readonly endpoints: readonly string[]
   /** The token. If it is in a regular file, this is a function that reads the file again for each call. */
-  readonly token: Token
+  readonly token: TokenOrReader
   /** The timeout of each call, as a duration such as `5s`. */
   readonly timeout: string
 }
@@ -42,12 +42,12 @@ export type ClusterAccess = {
 export async function findConnection(
   options: ConnectionOptions,
   environment: Readonly<Record<string, string | undefined>>,
-  tokenOf: () => Promise<Token> = () => findToken(options, environment),
+  getToken: () => Promise<TokenOrReader> = () => findToken(options, environment),
 ): Promise<ClusterAccess> {
   const configuredEndpoints = options.endpoint ?? splitList(environment['TRIVET_ENDPOINTS'])
   const endpoints =
-    configuredEndpoints.length > 0 ? configuredEndpoints : await runningEndpoints(defaultDataDirectory)
-  const token = await tokenOf()
+    configuredEndpoints.length > 0 ? configuredEndpoints : await endpointsOfLocalCluster(defaultDataDirectory)
+  const token = await getToken()
   const caPath = options.ca ?? environment['TRIVET_CA']?.trim() ?? ''
   if (caPath !== '') await trustOnlyCasInFile(caPath)
   return { endpoints, token, timeout: options.timeout }
@@ -86,28 +86,28 @@ function splitList(text: string | undefined): readonly string[] {
 async function findToken(
   options: ConnectionOptions,
   environment: Readonly<Record<string, string | undefined>>,
-): Promise<Token> {
+): Promise<TokenOrReader> {
   const environmentToken = environment['TRIVET_TOKEN']?.trim()
   if (environmentToken !== undefined && environmentToken !== '') {
     if (options.tokenFile !== undefined)
       warn('--token-file is ignored, because TRIVET_TOKEN is set: unset the variable to use the file.')
     return parseToken(environmentToken, 'TRIVET_TOKEN')
   }
-  if (options.tokenFile !== undefined) return reloadingToken(options.tokenFile)
+  if (options.tokenFile !== undefined) return tokenReloadedFromFile(options.tokenFile)
   const path = join(defaultDataDirectory, 'admin.token')
-  return reloadingToken(
+  return tokenReloadedFromFile(
     path,
     `No token: set TRIVET_TOKEN, use --token-file, or run this in the directory that has ${path}.`,
   )
 }
 
-/** Reads the token or JWT in a file. `missing` is the error message if the file does not exist. */
+/** Reads the token or JWT in a file. `missingFileMessage` is the error message if the file does not exist. */
 export async function readTokenFile(
   path: string,
-  missing = `The token file ${path} does not exist.`,
+  missingFileMessage = `The token file ${path} does not exist.`,
 ): Promise<string> {
   const token = (await readIfExists(path))?.trim()
-  if (token === undefined) throw new Error(missing)
+  if (token === undefined) throw new Error(missingFileMessage)
   if (token === '') throw new Error(`The token file ${path} is empty.`)
   return parseToken(token, `The token file ${path}`)
 }
@@ -117,8 +117,8 @@ export async function readTokenFile(
  * while a command runs. The function reads synchronously, so that the SDK can still batch calls that begin
  * together. If the path is a pipe, which can be read only once, the token itself is returned.
  */
-async function reloadingToken(path: string, missing?: string): Promise<Token> {
-  let lastSecret = await readTokenFile(path, missing)
+async function tokenReloadedFromFile(path: string, missingFileMessage?: string): Promise<TokenOrReader> {
+  let lastSecret = await readTokenFile(path, missingFileMessage)
   if (await isPipeOrDevice(path)) return lastSecret
   return () => {
     try {
@@ -135,23 +135,23 @@ async function reloadingToken(path: string, missing?: string): Promise<Token> {
  * Returns the token in a text, without surrounding whitespace. The error message never quotes the text,
  * because the text is a secret.
  */
-export function parseToken(text: string, where: string): string {
+export function parseToken(text: string, sourceName: string): string {
   const secret = secretOf(text)
   if (secret !== undefined) return secret
-  throw new Error(`${where} must contain only a token, made of ${secretDescription}.`)
+  throw new Error(`${sourceName} must contain only a token, made of ${secretDescription}.`)
 }
 
 /**
  * Returns the HTTP addresses from the `cluster.yml` that `trivet dev` wrote to this data directory. Rejects
  * if none of the addresses is reachable.
  */
-async function runningEndpoints(data: string): Promise<readonly string[]> {
-  const path = join(data, 'cluster.yml')
+async function endpointsOfLocalCluster(dataDirectory: string): Promise<readonly string[]> {
+  const path = join(dataDirectory, 'cluster.yml')
   const text = await readIfExists(path)
   const addresses = text === undefined ? [] : httpAddressesOf(text, path)
   if (!(await Promise.all(addresses.map(isReachable))).includes(true)) {
     throw new Error(
-      `No cluster runs under ${data}: start one with "trivet dev", or give --endpoint or TRIVET_ENDPOINTS.`,
+      `No cluster runs under ${dataDirectory}: start one with "trivet dev", or give --endpoint or TRIVET_ENDPOINTS.`,
     )
   }
   return addresses

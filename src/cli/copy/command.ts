@@ -11,7 +11,7 @@ import { warn } from '../ignored-flags.ts'
 import { createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { jsonLine, printable } from '../terminal-text.ts'
 import { Copier, type KeyResult } from './copier.ts'
-import { isAlsoSourceKey, type Job, type SkipReason, skipFailsCommand, skipReasons } from './decide.ts'
+import { type CopyJob, isAlsoSourceKey, type SkipReason, skipFailsCommand, skipReasons } from './decide.ts'
 
 type Flags = ConnectionOptions & {
   readonly store: string
@@ -30,7 +30,7 @@ type Flags = ConnectionOptions & {
  */
 const maxExamples = 10
 
-const verbTexts = {
+const textsByVerb = {
   copy: {
     done: 'copied',
     summary: 'copy a key or prefix, also to another store',
@@ -58,19 +58,19 @@ export function addCopyCommands(program: Command): void {
       .addOption(new Option('--overwrite', 'replace targets that exist').conflicts('ifAbsent'))
       .option('--if-absent', 'skip keys whose target exists')
       .option('--dry-run', 'list what would happen to each key, but write nothing')
-      .summary(verbTexts[verb].summary)
+      .summary(textsByVerb[verb].summary)
       .description(
-        `${verbTexts[verb].description} Checks all keys first: if a target exists and differs, or a key does not fit, nothing is ` +
+        `${textsByVerb[verb].description} Checks all keys first: if a target exists and differs, or a key does not fit, nothing is ` +
           'changed and the exit status is 4. Keys of leases and locks are skipped. After an interruption the same command continues.',
       )
-      .addHelpText('after', helpExample(verbTexts[verb].example))
+      .addHelpText('after', helpExample(textsByVerb[verb].example))
       .action((source: string, target: string | undefined, flags: Flags) => {
-        const job: Job = {
+        const job: CopyJob = {
           verb,
           source: { store: flags.store, key: source },
           target: { store: flags.toStore ?? flags.store, key: target ?? source },
           isPrefix: flags.prefix === true,
-          existing: flags.overwrite ? 'overwrite' : flags.ifAbsent ? 'keep' : 'refuse',
+          ifTargetExists: flags.overwrite ? 'overwrite' : flags.ifAbsent ? 'keep' : 'refuse',
         }
         if (isAlsoSourceKey(job, job.target.key)) {
           const usageError =
@@ -90,7 +90,7 @@ export function addCopyCommands(program: Command): void {
   }
 }
 
-function movesWholeStore({ verb, isPrefix, source }: Job): boolean {
+function movesWholeStore({ verb, isPrefix, source }: CopyJob): boolean {
   return verb === 'move' && isPrefix && source.key === ''
 }
 
@@ -98,7 +98,7 @@ function movesWholeStore({ verb, isPrefix, source }: Job): boolean {
  * Warns about arguments that look like an unset shell variable or a forgotten slash. They are not errors,
  * because a script may intend them.
  */
-function warnOfSuspiciousArguments(job: Job): void {
+function warnOfSuspiciousArguments(job: CopyJob): void {
   const { isPrefix, source, target } = job
   if (movesWholeStore(job))
     warn(`The empty prefix is the whole store: this moves every key of ${source.store}.`)
@@ -109,7 +109,7 @@ function warnOfSuspiciousArguments(job: Job): void {
     )
 }
 
-function undoCommand({ source, target }: Job): string {
+function undoCommand({ source, target }: CopyJob): string {
   const stores = `--store ${target.store} --to-store ${source.store}`
   return `trivet move --prefix ${stores} -- ${shellWord(target.key)} ''`
 }
@@ -118,28 +118,30 @@ async function planAndTransfer(copier: Copier, flags: Flags, progress: ProgressB
   const { job } = copier
   const printResults = (results: readonly KeyResult[]) => {
     if (results.length > 0) progress.end()
-    return writeLines(results.map((result) => (flags.json ? jsonLine(result) : lineOf(result))))
+    return writeLines(results.map((result) => (flags.json ? jsonLine(result) : resultLine(result))))
   }
 
   const planCounter = new ResultCounter(job)
   for await (const results of copier.plan()) {
-    const remainingExamples = Math.max(0, maxExamples - planCounter.failures)
+    const remainingExamples = Math.max(0, maxExamples - planCounter.failureCount)
     const failures = planCounter.add(results)
     await printResults(flags.dryRun ? results : failures.slice(0, remainingExamples))
-    if (!flags.dryRun && planCounter.total > 1000)
-      progress.show(`checked ${keysText(planCounter.total)}`, undefined)
+    if (!flags.dryRun && planCounter.keyCount > 1000)
+      progress.show(`checked ${keysText(planCounter.keyCount)}`, undefined)
   }
   if (flags.dryRun)
     print(flags, { ...planCounter.counts, dryRun: true }, planCounter.summary({ dryRun: true }))
-  if (planCounter.failures > 0)
-    throw planCounter.refusal({ listsAll: flags.dryRun === true || planCounter.failures <= maxExamples })
-  if (job.isPrefix && planCounter.total === 0)
+  if (planCounter.failureCount > 0)
+    throw planCounter.refusalError({
+      hasListedAllKeys: flags.dryRun === true || planCounter.failureCount <= maxExamples,
+    })
+  if (job.isPrefix && planCounter.keyCount === 0)
     progress.note(`No key of ${job.source.store} has the prefix ${JSON.stringify(job.source.key)}.`)
   if (flags.dryRun) return
-  if (movesWholeStore(job) && planCounter.total > 0) {
+  if (movesWholeStore(job) && planCounter.keyCount > 0) {
     progress.end()
     if (process.stdin.isTTY && !flags.yes)
-      await confirm(`Move all ${keysText(planCounter.total)} of ${job.source.store}?`)
+      await confirm(`Move all ${keysText(planCounter.keyCount)} of ${job.source.store}?`)
     // Print the undo command before the move, because a killed process could not print it afterwards.
     progress.note(
       `To undo the move, run this with the same connection flags. It moves all keys under the target back: ${undoCommand(job)}`,
@@ -151,16 +153,18 @@ async function planAndTransfer(copier: Copier, flags: Flags, progress: ProgressB
     for await (const results of copier.run()) {
       writeCounter.add(results)
       await printResults(
-        results.filter((one) => one.action === 'skip' && (one.reason !== 'exists' || !flags.ifAbsent)),
+        results.filter(
+          (result) => result.action === 'skip' && (result.reason !== 'exists' || !flags.ifAbsent),
+        ),
       )
-      if (planCounter.total > 1000)
+      if (planCounter.keyCount > 1000)
         progress.show(
-          `${verbTexts[job.verb].done} ${keysText(writeCounter.total)}`,
-          writeCounter.total / planCounter.total,
+          `${textsByVerb[job.verb].done} ${keysText(writeCounter.keyCount)}`,
+          writeCounter.keyCount / planCounter.keyCount,
         )
     }
   } catch (error) {
-    if (writeCounter.total > 0)
+    if (writeCounter.keyCount > 0)
       progress.note(
         `${writeCounter.summary({ dryRun: false })} so far; run the same command again to continue`,
       )
@@ -177,14 +181,14 @@ async function planAndTransfer(copier: Copier, flags: Flags, progress: ProgressB
     const detail = `The source still has ${keysText(leftBehindCount)} written during the move: stop the writers, and run the command again`
     throw new TrivetError('condition-failed', detail)
   }
-  if (writeCounter.failures > 0)
+  if (writeCounter.failureCount > 0)
     throw new TrivetError(
       'condition-failed',
-      `Skipped ${keysText(writeCounter.failures)}, which you must check; all others are done`,
+      `Skipped ${keysText(writeCounter.failureCount)}, which you must check; all others are done`,
     )
 }
 
-function lineOf(result: KeyResult): string {
+function resultLine(result: KeyResult): string {
   const note = result.action === 'skip' ? `  (${skipReasons[result.reason]})` : ''
   return `${result.action.padEnd(9)} ${printable(result.key)} -> ${printable(result.to)}${note}`
 }
@@ -199,11 +203,11 @@ class ResultCounter {
     unchanged: 0,
     skipped: {} as Partial<Record<SkipReason, number>>,
   }
-  total = 0
-  failures = 0
-  readonly #job: Job
+  keyCount = 0
+  failureCount = 0
+  readonly #job: CopyJob
 
-  constructor(job: Job) {
+  constructor(job: CopyJob) {
     this.#job = job
   }
 
@@ -214,18 +218,20 @@ class ResultCounter {
       if (result.action === 'skip') counts.skipped[result.reason] = (counts.skipped[result.reason] ?? 0) + 1
       else counts[countNameByAction[result.action]] += 1
     }
-    const failures = results.filter((one) => one.action === 'skip' && skipFailsCommand(this.#job, one.reason))
-    this.total += results.length
-    this.failures += failures.length
+    const failures = results.filter(
+      (result) => result.action === 'skip' && skipFailsCommand(this.#job, result.reason),
+    )
+    this.keyCount += results.length
+    this.failureCount += failures.length
     return failures
   }
 
   summary({ dryRun }: { readonly dryRun: boolean }): string {
     const { verb } = this.#job
     const { created, overwritten, unchanged } = this.counts
-    const count = created + overwritten + (verb === 'move' ? unchanged : 0)
+    const transferredCount = created + overwritten + (verb === 'move' ? unchanged : 0)
     return [
-      `${dryRun ? `would ${verb}` : verbTexts[verb].done} ${keysText(count)}`,
+      `${dryRun ? `would ${verb}` : textsByVerb[verb].done} ${keysText(transferredCount)}`,
       ...(overwritten > 0 ? [`${dryRun ? 'would overwrite' : 'overwrote'} ${overwritten}`] : []),
       ...(unchanged > 0 ? [`${unchanged} already at the target`] : []),
       ...this.#skippedCounts().map(
@@ -234,16 +240,16 @@ class ResultCounter {
     ].join('; ')
   }
 
-  refusal({ listsAll }: { readonly listsAll: boolean }): TrivetError {
+  refusalError({ hasListedAllKeys }: { readonly hasListedAllKeys: boolean }): TrivetError {
     const reasons = this.#skippedCounts().flatMap(([reason]) =>
       skipFailsCommand(this.#job, reason) ? [reason] : [],
     )
     const hints = [
       ...(reasons.includes('exists') ? ['pass --overwrite or --if-absent for targets that exist'] : []),
-      ...(listsAll ? [] : ['--dry-run lists all']),
+      ...(hasListedAllKeys ? [] : ['--dry-run lists all']),
     ]
     const reasonsText = reasons.map((reason) => skipReasons[reason]).join('; ')
-    const detail = `Nothing was changed, because ${keysText(this.failures)} cannot be ${verbTexts[this.#job.verb].done} (${reasonsText})`
+    const detail = `Nothing was changed, because ${keysText(this.failureCount)} cannot be ${textsByVerb[this.#job.verb].done} (${reasonsText})`
     return new TrivetError('condition-failed', hints.length === 0 ? detail : `${detail}: ${hints.join('; ')}`)
   }
 

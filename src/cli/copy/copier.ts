@@ -13,10 +13,17 @@ import type { Entry } from '../../sdk/types.ts'
 import { accessDeniedError, noSuchStore } from '../../service/refusals.ts'
 import { permits } from '../../store/model/grants.ts'
 import { missingKeyError } from '../commands/data.ts'
-import { type Decision, decide, type Job, type KeyMetadata, skip, targetKey } from './decide.ts'
+import {
+  type CopyJob,
+  decideKeyAction,
+  type KeyDecision,
+  type KeyMetadata,
+  skipDecision,
+  targetKey,
+} from './decide.ts'
 
 /** The action that was taken for a key, or in a plan the action that would be taken. */
-export type KeyResult = Decision & { readonly key: string; readonly to: string }
+export type KeyResult = KeyDecision & { readonly key: string; readonly to: string }
 
 /** The metadata of a key in both stores, and the decision about the key. */
 type KeyWithDecision = {
@@ -39,7 +46,7 @@ const maxGroupBytes = 4 * 1024 * 1024
 const maxAttempts = 20
 
 export class Copier {
-  readonly job: Job
+  readonly job: CopyJob
   readonly #client: RemoteClient
   readonly #source: RemoteStore
   readonly #target: RemoteStore
@@ -51,7 +58,7 @@ export class Copier {
    * Creates a copier. Rejects with `access-denied` unless the token may do the whole job, or with
    * `no-such-store`.
    */
-  static async open(job: Job, client: RemoteClient): Promise<Copier> {
+  static async open(job: CopyJob, client: RemoteClient): Promise<Copier> {
     const { principal: caller, grants } = await client.me()
     // Check now that a service token has the grants to write, because a dry run sends no write that the
     // cluster could refuse. Other types of tokens need no check, because they may write every key that they
@@ -69,12 +76,12 @@ export class Copier {
     return new Copier(job, client, description)
   }
 
-  private constructor(job: Job, client: RemoteClient, limits: StoreDescription) {
+  private constructor(job: CopyJob, client: RemoteClient, targetDescription: StoreDescription) {
     this.job = job
     this.#client = client
     this.#source = client.store(job.source.store)
     this.#target = client.store(job.target.store)
-    this.#targetDescription = limits
+    this.#targetDescription = targetDescription
   }
 
   /**
@@ -85,8 +92,8 @@ export class Copier {
     const { job } = this
     // If the token may read only part of the store, the cluster does not report the store's usage. The quota
     // check then counts only the keys of this job.
-    const { keys = 0, bytes = 0, maxKeys, maxBytes } = this.#targetDescription
-    const usage = { keys, bytes, maxKeys, maxBytes }
+    const { keys = 0, bytes: groupBytes = 0, maxKeys, maxBytes } = this.#targetDescription
+    const usage = { keys, bytes: groupBytes, maxKeys, maxBytes }
     const isMoveWithinStore = job.verb === 'move' && job.source.store === job.target.store
     let totalGrowth = noGrowth
     for await (const group of this.#listSourceGroups()) {
@@ -103,7 +110,7 @@ export class Copier {
         })
         const growth = isMoveWithinStore ? addGrowth(targetGrowth, sourceGrowth) : targetGrowth
         if (exceededQuota(usage, totalGrowth, growth) !== undefined)
-          return { ...result, ...skip('quota-exceeded') }
+          return { ...result, ...skipDecision('quota-exceeded') }
         totalGrowth = addGrowth(totalGrowth, growth)
         return result
       })
@@ -124,10 +131,10 @@ export class Copier {
    */
   async countLeftBehind(): Promise<number> {
     const listingRevision = this.#listingRevision
-    let count = 0
+    let leftBehindCount = 0
     for await (const group of this.#listSourceGroups())
-      count += group.filter(({ revision, leased }) => revision > listingRevision && !leased).length
-    return count
+      leftBehindCount += group.filter(({ revision, leased }) => revision > listingRevision && !leased).length
+    return leftBehindCount
   }
 
   async *#listSourceGroups(): AsyncGenerator<readonly KeyMetadata[]> {
@@ -143,18 +150,18 @@ export class Copier {
       if (isFirstPage) this.#listingRevision = page.revision
       isFirstPage = false
       let group: KeyMetadata[] = []
-      let bytes = 0
+      let groupBytes = 0
       for (const metadata of page.keys) {
         // Estimate how many bytes this key adds to the transaction. The key's name counts five times, because
         // a move repeats it in two conditions and three operations.
         const addedBytes = metadata.size + 5 * Buffer.byteLength(target.key + metadata.key)
-        if (group.length === maxGroupKeys || (group.length > 0 && bytes + addedBytes > maxGroupBytes)) {
+        if (group.length === maxGroupKeys || (group.length > 0 && groupBytes + addedBytes > maxGroupBytes)) {
           yield group
           group = []
-          bytes = 0
+          groupBytes = 0
         }
         group.push(metadata)
-        bytes += addedBytes
+        groupBytes += addedBytes
       }
       if (group.length > 0) yield group
     }
@@ -168,7 +175,7 @@ export class Copier {
     keys: readonly string[],
   ): Promise<ReadonlyMap<string, KeyMetadata | 'invalid-key'>> {
     const metadataByKey = new Map<string, KeyMetadata | 'invalid-key'>()
-    const exists = await Promise.all(
+    const existenceByIndex = await Promise.all(
       keys.map((key) =>
         this.#target.exists(key).catch((error: unknown) => {
           if (!(error instanceof TrivetError) || error.code !== 'invalid-key') throw error
@@ -177,7 +184,7 @@ export class Copier {
         }),
       ),
     )
-    const existingKeys = keys.filter((_, at) => exists[at])
+    const existingKeys = keys.filter((_, index) => existenceByIndex[index])
     for await (const metadata of readMetadata(this.#target, this.job.target.key, existingKeys))
       metadataByKey.set(metadata.key, metadata)
     return metadataByKey
@@ -188,21 +195,21 @@ export class Copier {
     readValue: (key: string) => Promise<Uint8Array | undefined>,
   ): Promise<KeyWithDecision[]> {
     const { job } = this
-    const targets = await this.#fetchTargetMetadata(sources.map(({ key }) => targetKey(job, key)))
+    const targetMetadataByKey = await this.#fetchTargetMetadata(sources.map(({ key }) => targetKey(job, key)))
     const decisions = sources.map(async (source) => {
-      const targetName = targetKey(job, source.key)
-      const target = targets.get(targetName)
+      const newKey = targetKey(job, source.key)
+      const target = targetMetadataByKey.get(newKey)
       const haveEqualValues = async () => {
-        const [value, other] = await Promise.all([readValue(source.key), this.#target.get(targetName)])
-        return value !== undefined && other !== undefined && Buffer.compare(value, other) === 0
+        const [value, targetValue] = await Promise.all([readValue(source.key), this.#target.get(newKey)])
+        return value !== undefined && targetValue !== undefined && Buffer.compare(value, targetValue) === 0
       }
-      const decision = await decide(job, {
+      const decision = await decideKeyAction(job, {
         source,
         target,
         maxValueBytes: this.#targetDescription.maxValueBytes,
         haveEqualValues,
       })
-      const result: KeyResult = { key: source.key, to: targetName, ...decision }
+      const result: KeyResult = { key: source.key, to: newKey, ...decision }
       return { source, target: target === 'invalid-key' ? undefined : target, result }
     })
     return Promise.all(decisions)
@@ -225,7 +232,7 @@ export class Copier {
       yield* this.#transfer(keys.slice(0, keys.length >> 1))
       yield* this.#transfer(keys.slice(keys.length >> 1))
     } else if (attempt < maxAttempts) yield* this.#transfer(keys, attempt + 1)
-    else yield [{ key, to: targetKey(this.job, key), ...skip('changed') }]
+    else yield [{ key, to: targetKey(this.job, key), ...skipDecision('changed') }]
   }
 
   /**
@@ -262,7 +269,7 @@ export class Copier {
       ...movedEntries.flatMap(({ key }) => [op.head(source, key), op.delete(source, key)]),
       ...pendingWrites
         .filter(({ result }) => result.action !== 'same')
-        .map(({ entry, result }) => op.set(target, result.to, entry.value, attributesOf(entry))),
+        .map(({ entry, result }) => op.set(target, result.to, entry.value, contentTypeAndExpiryOf(entry))),
     ]
     const outcome: TransactionOutcome = await this.#client
       .transaction()
@@ -278,15 +285,17 @@ export class Copier {
         if (error instanceof ForgottenReads) return error.transacted
         throw error
       })
-    const allMetadata = outcome.results.flatMap((result) => (result.op === 'head' && result.entry) || [])
-    const expiries = new Map(allMetadata.map(({ key, expires }) => [key, expires]))
+    const metadataAtDeletion = outcome.results.flatMap(
+      (result) => (result.op === 'head' && result.entry) || [],
+    )
+    const expiryByKey = new Map(metadataAtDeletion.map(({ key, expires }) => [key, expires]))
     const writesWithRenewedExpiry = pendingWrites.filter(
       ({ entry }) =>
-        expiries.has(entry.key) && expiries.get(entry.key)?.getTime() !== entry.expires?.getTime(),
+        expiryByKey.has(entry.key) && expiryByKey.get(entry.key)?.getTime() !== entry.expires?.getTime(),
     )
     await Promise.all(
-      writesWithRenewedExpiry.map((step) =>
-        this.#applyRenewedExpiry(step, expiries.get(step.entry.key), outcome.revision),
+      writesWithRenewedExpiry.map((write) =>
+        this.#applyRenewedExpiry(write, expiryByKey.get(write.entry.key), outcome.revision),
       ),
     )
     return outcome.succeeded
@@ -300,11 +309,11 @@ export class Copier {
   async #applyRenewedExpiry(
     { entry, result, targetRevision }: PendingWrite,
     expires: Date | undefined,
-    movedAt: number,
+    moveRevision: number,
   ): Promise<void> {
-    const attributes = attributesOf({ contentType: entry.contentType, expires })
+    const attributes = contentTypeAndExpiryOf({ contentType: entry.contentType, expires })
     const { contentType: _, ...expiry } = attributes
-    const ifRevision = result.action === 'same' ? targetRevision : movedAt
+    const ifRevision = result.action === 'same' ? targetRevision : moveRevision
     if (await undefinedIfConditionFails(this.#target.touch(result.to, { ...expiry, ifRevision }))) return
     // The new expiry could not be set, because the target key has been overwritten, has been deleted, or has
     // expired. Only an expired key is written again, because it would still exist with the new expiry.
@@ -315,19 +324,22 @@ export class Copier {
   }
 }
 
-type Attributes = { readonly contentType: string } & ({ readonly ttl: 'none' } | { readonly expires: Date })
+type ContentTypeAndExpiry = { readonly contentType: string } & (
+  | { readonly ttl: 'none' }
+  | { readonly expires: Date }
+)
 
 /**
  * Returns the options that give the target the source's content type and expiry. A key without expiry needs
  * `ttl: 'none'`, or it would get the target store's default TTL.
  */
-function attributesOf({
+function contentTypeAndExpiryOf({
   contentType,
   expires,
 }: {
   readonly contentType: string
   readonly expires?: Date | undefined
-}): Attributes {
+}): ContentTypeAndExpiry {
   return expires === undefined ? { contentType, ttl: 'none' } : { contentType, expires }
 }
 

@@ -6,13 +6,13 @@ import { isMediaType } from '../../service/input/media-type.ts'
 /** A key in a store. If the job has `isPrefix`, it stands for all keys with that prefix. */
 type KeyLocation = { readonly store: string; readonly key: string }
 
-export type Job = {
+export type CopyJob = {
   readonly verb: 'copy' | 'move'
   readonly source: KeyLocation
   readonly target: KeyLocation
   readonly isPrefix: boolean
   /** The policy for a target key that exists and differs from its source. */
-  readonly existing: 'refuse' | 'keep' | 'overwrite'
+  readonly ifTargetExists: 'refuse' | 'keep' | 'overwrite'
 }
 
 /** The metadata of a key: everything except its value. `expires` is in ISO 8601. */
@@ -43,15 +43,15 @@ export type SkipReason = keyof typeof skipReasons
  * The action for one key. `same` means that the target already equals the source, so a move only deletes the
  * source.
  */
-export type Decision =
+export type KeyDecision =
   | { readonly action: 'create' | 'overwrite' | 'same' }
   | { readonly action: 'skip'; readonly reason: SkipReason }
 
-export function skip(reason: SkipReason): Decision {
+export function skipDecision(reason: SkipReason): KeyDecision {
   return { action: 'skip', reason }
 }
 
-export function targetKey({ source, target }: Job, key: string): string {
+export function targetKey({ source, target }: CopyJob, key: string): string {
   return target.key + key.slice(source.key.length)
 }
 
@@ -59,7 +59,7 @@ export function targetKey({ source, target }: Job, key: string): string {
  * Whether a target key is also among the job's source keys. Such a key must not be written, because running
  * the command again would copy or move it a second time.
  */
-export function isAlsoSourceKey({ source, target, isPrefix }: Job, key: string): boolean {
+export function isAlsoSourceKey({ source, target, isPrefix }: CopyJob, key: string): boolean {
   return source.store === target.store && (isPrefix ? key.startsWith(source.key) : key === source.key)
 }
 
@@ -67,8 +67,8 @@ export function isAlsoSourceKey({ source, target, isPrefix }: Job, key: string):
  * Whether skipping a key for this reason makes the command fail. Two skips are expected: those that
  * `--if-absent` asks for, and leased keys when a whole prefix is copied or moved.
  */
-export function skipFailsCommand(job: Job, reason: SkipReason): boolean {
-  if (reason === 'exists') return job.existing !== 'keep'
+export function skipFailsCommand(job: CopyJob, reason: SkipReason): boolean {
+  if (reason === 'exists') return job.ifTargetExists !== 'keep'
   return reason !== 'leased' || !job.isPrefix
 }
 
@@ -84,25 +84,25 @@ export type DecisionInput = {
   readonly haveEqualValues: () => Promise<boolean>
 }
 
-export async function decide(
-  job: Job,
+export async function decideKeyAction(
+  job: CopyJob,
   { source, target, maxValueBytes, haveEqualValues }: DecisionInput,
-): Promise<Decision> {
-  const targetName = targetKey(job, source.key)
-  if (source.leased || source.key.includes(lockSegment) || targetName.includes(lockSegment))
-    return skip('leased')
-  if (isAlsoSourceKey(job, targetName)) return skip('overlap')
-  if (target === 'invalid-key') return skip(target)
+): Promise<KeyDecision> {
+  const newKey = targetKey(job, source.key)
+  if (source.leased || source.key.includes(lockSegment) || newKey.includes(lockSegment))
+    return skipDecision('leased')
+  if (isAlsoSourceKey(job, newKey)) return skipDecision('overlap')
+  if (target === 'invalid-key') return skipDecision(target)
   if (target !== undefined) {
     const hasSameMetadata = (['size', 'contentType', 'expires'] as const).every(
       (name) => source[name] === target[name],
     )
     if (hasSameMetadata && !target.leased && (await haveEqualValues())) return { action: 'same' }
-    if (job.existing !== 'overwrite') return skip('exists')
+    if (job.ifTargetExists !== 'overwrite') return skipDecision('exists')
   }
-  if (source.size > maxValueBytes) return skip('value-too-large')
+  if (source.size > maxValueBytes) return skipDecision('value-too-large')
   // Skip a key whose content type is not a valid media type, because the REST API would refuse to write it.
   // Only an embedded node can have stored such a key.
-  if (!isMediaType(source.contentType)) return skip('invalid-type')
+  if (!isMediaType(source.contentType)) return skipDecision('invalid-type')
   return { action: target === undefined ? 'create' : 'overwrite' }
 }

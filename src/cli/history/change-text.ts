@@ -56,7 +56,7 @@ function diffLines(before: DisplayedVersion | undefined, after: DisplayedVersion
   const fullReplacementLines = () => [...valueLines(before, '-'), ...valueLines(after, '+')]
   if (before?.value === undefined || after?.value === undefined) return fullReplacementLines()
   const expiryText = ({ expires }: DisplayedVersion) => expires?.toISOString() ?? 'never'
-  const notes = [
+  const metadataChanges = [
     ...(before.contentType === after.contentType
       ? []
       : [`(type: ${before.contentType} -> ${after.contentType})`]),
@@ -64,11 +64,11 @@ function diffLines(before: DisplayedVersion | undefined, after: DisplayedVersion
       ? []
       : [`(expires: ${expiryText(before)} -> ${expiryText(after)})`]),
   ]
-  if (Buffer.compare(before.value, after.value) === 0) return [...notes, '(same value)']
+  if (Buffer.compare(before.value, after.value) === 0) return [...metadataChanges, '(same value)']
   const beforeText = textOf(before.value)
   const afterText = textOf(after.value)
   return [
-    ...notes,
+    ...metadataChanges,
     ...((beforeText && afterText && textDiff(beforeText, afterText)) || fullReplacementLines()),
   ]
 }
@@ -93,16 +93,16 @@ function textDiff(before: string, after: string): string[] | undefined {
   )
 }
 
-function valueLines(version: DisplayedVersion | undefined, sign: string): string[] {
+function valueLines(version: DisplayedVersion | undefined, linePrefix: string): string[] {
   if (version === undefined) return []
-  if (version.value === undefined) return [`${sign}(purged)`]
+  if (version.value === undefined) return [`${linePrefix}(purged)`]
   const text = textOf(version.value)
-  if (!text) return [`${sign}(${bytesText(version.size)} of ${version.contentType})`]
+  if (!text) return [`${linePrefix}(${bytesText(version.size)} of ${version.contentType})`]
   return shortenLines(
     text
       .replace(/\n$/, '')
       .split('\n', maxLines + 1)
-      .map((line) => sign + line),
+      .map((line) => linePrefix + line),
   )
 }
 

@@ -22,7 +22,7 @@ type HistoryFlags = StoreFlags & {
   readonly from?: string | undefined
   readonly to?: string | undefined
   /** Whether `--from` was given as a duration, rather than as a revision or time. */
-  readonly isRelative?: boolean
+  readonly isFromDuration?: boolean
   readonly by?: string
   readonly includeMinted?: true
   readonly limit?: number
@@ -79,7 +79,7 @@ export function addHistoryCommands(program: Command): void {
           ...flags,
           from,
           to,
-          isRelative: from !== flags.from,
+          isFromDuration: from !== flags.from,
         })
       })
     })
@@ -101,11 +101,17 @@ export function addHistoryCommands(program: Command): void {
     .addHelpText('after', helpExample('purge config/api-key'))
     .action((key: string, flags: PurgeFlags, command: Command) => {
       const { app, user, bot } = flags
-      const holder = user === undefined ? bot !== undefined && { bot } : { user }
-      if (app !== undefined && !holder) command.error('error: --app needs --user or --bot', { exitCode: 2 })
-      if (app === undefined && holder) command.error('error: --user and --bot need --app', { exitCode: 2 })
+      const userOrBot = user === undefined ? bot !== undefined && { bot } : { user }
+      if (app !== undefined && !userOrBot)
+        command.error('error: --app needs --user or --bot', { exitCode: 2 })
+      if (app === undefined && userOrBot) command.error('error: --user and --bot need --app', { exitCode: 2 })
       return withClientOf(flags, (client) =>
-        purgeHistory(client, key, app !== undefined && holder ? { app, ...holder, key } : undefined, flags),
+        purgeHistory(
+          client,
+          key,
+          app !== undefined && userOrBot ? { app, ...userOrBot, key } : undefined,
+          flags,
+        ),
       )
     })
 }
@@ -134,12 +140,12 @@ async function purgeHistory(
 async function printHistory(store: Store, key: string | undefined, flags: HistoryFlags): Promise<void> {
   // Load the module lazily, because it imports the diff library.
   const { changeLines } = await import('./change-text.ts')
-  let isEmpty = true
+  let hasNoChanges = true
   for await (const change of availableChanges(store, key, flags)) {
-    isEmpty = false
-    await writeLines(flags.json ? [jsonOf(change)] : changeLines(change, flags.show))
+    hasNoChanges = false
+    await writeLines(flags.json ? [changeAsJsonLine(change)] : changeLines(change, flags.show))
   }
-  if (isEmpty && !flags.json) process.stderr.write('The history has no such changes.\n')
+  if (hasNoChanges && !flags.json) process.stderr.write('The history has no such changes.\n')
 }
 
 /**
@@ -160,7 +166,7 @@ async function* availableChanges(
   } catch (error) {
     const isBeforeHistoryStart =
       error instanceof TrivetError && error.code === 'compacted' && error.field === 'from'
-    if (!isBeforeHistoryStart || error.revision === undefined || hasYieldedChange || !flags.isRelative)
+    if (!isBeforeHistoryStart || error.revision === undefined || hasYieldedChange || !flags.isFromDuration)
       throw error
     process.stderr.write(
       `The history of ${store.name} begins later than --from, at revision ${error.revision}. It has no earlier changes.\n`,
@@ -188,13 +194,13 @@ async function* mergedChanges(
   // number, so the prefixes are printed one after the other. That gives key order, because the prefixes are
   // sorted.
   const mergePriority = ({ revision }: HistoryChange) => (deleted ? 0 : reverse ? revision : -revision)
-  for (let count = 0; count < limit; count++) {
-    const [first] = changeStreams
+  for (let yieldedCount = 0; yieldedCount < limit; yieldedCount++) {
+    const [nextToPrint] = changeStreams
       .flatMap((list) => (list.next.done ? [] : [{ list, change: list.next.value }]))
       .sort((one, other) => mergePriority(one.change) - mergePriority(other.change))
-    if (first === undefined) return
-    yield first.change
-    first.list.next = await first.list.changes.next()
+    if (nextToPrint === undefined) return
+    yield nextToPrint.change
+    nextToPrint.list.next = await nextToPrint.list.changes.next()
   }
 }
 
@@ -206,11 +212,11 @@ async function* changesOf(
   const { from, to, by, includeMinted, limit, deleted } = flags
   const selection = { key, prefix, from, by, includeMinted, limit, values: flags.show !== 'none' }
   if (!deleted) return yield* store.history({ ...selection, to, order: flags.reverse ? 'oldest' : 'newest' })
-  for await (const { last, ...rest } of store.changedKeys({ ...selection, deleted }))
-    yield { ...last, ...rest }
+  for await (const { last, ...keyAndVersions } of store.changedKeys({ ...selection, deleted }))
+    yield { ...last, ...keyAndVersions }
 }
 
-function jsonOf({ before, after, ...change }: HistoryChange): string {
+function changeAsJsonLine({ before, after, ...change }: HistoryChange): string {
   const encodeVersion = (version: Version | undefined) =>
     version?.value === undefined
       ? version

@@ -38,7 +38,7 @@ export function addCounts(one: UndoCounts, other: UndoCounts): UndoCounts {
 
 export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boolean }): string {
   const { created, overwritten, deleted, unchanged, skipped } = counts
-  const parts = (
+  const countTexts = (
     [
       [dryRun ? 'would create' : 'created', created],
       [dryRun ? 'would overwrite' : 'overwrote', overwritten],
@@ -46,7 +46,7 @@ export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boo
     ] as const
   ).flatMap(([verb, count]) => (count === 0 ? [] : `${verb} ${keysText(count)}`))
   return [
-    parts.join(', ') || 'nothing to change',
+    countTexts.join(', ') || 'nothing to change',
     ...(unchanged === 0 ? [] : [`${keysText(unchanged)} already the same`]),
     ...skipReasons.flatMap((reason) => {
       const count = skipped[reason]
@@ -70,14 +70,14 @@ export function needsAttention({ reason }: Pick<KeyAction, 'reason'>): boolean {
  * that the result is incomplete.
  */
 export function failIfSkipsNeedAttention({ skipped }: UndoCounts): void {
-  const count = skipReasons.reduce(
+  const unexpectedSkipCount = skipReasons.reduce(
     (sum, reason) => sum + (needsAttention({ reason }) ? (skipped[reason] ?? 0) : 0),
     0,
   )
-  if (count > 0)
+  if (unexpectedSkipCount > 0)
     throw new TrivetError(
       'condition-failed',
-      `Skipped ${keysText(count)}, which you must check; all others are done`,
+      `Skipped ${keysText(unexpectedSkipCount)}, which you must check; all others are done`,
     )
 }
 

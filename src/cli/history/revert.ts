@@ -78,24 +78,24 @@ export function addRevertCommand(program: Command): void {
  * Reverts the prefixes one after another. The first revert resolves `to` and `asOf` to revisions, and the
  * others reuse them, so that all prefixes return to the same point.
  */
-async function revert(
+async function revertAllPrefixes(
   store: Store,
   flags: Flags,
   onProgress: NonNullable<RevertOptions['onProgress']>,
 ): Promise<RevertResult> {
   const { key, all, by, includeMinted, includeExpired, dryRun } = flags
-  const [first, ...others] = flags.prefix === undefined ? [] : disjointPrefixes(flags.prefix)
+  const [firstPrefix, ...otherPrefixes] = flags.prefix === undefined ? [] : disjointPrefixes(flags.prefix)
   const revertPrefix = (
     prefix: string | undefined,
     { to, asOf }: Pick<Flags, 'to' | 'asOf'>,
-    before = noCounts,
+    earlierCounts = noCounts,
   ) =>
     store.revert({
       ...{ key, prefix, all, to, by, includeMinted, asOf, includeExpired, dryRun },
-      onProgress: (keys, counts) => onProgress(keys, addCounts(before, counts)),
+      onProgress: (keys, counts) => onProgress(keys, addCounts(earlierCounts, counts)),
     })
-  let result = await revertPrefix(first, flags)
-  for (const prefix of others)
+  let result = await revertPrefix(firstPrefix, flags)
+  for (const prefix of otherPrefixes)
     result = { ...result, ...addCounts(result, await revertPrefix(prefix, result, result)) }
   return result
 }
@@ -106,7 +106,7 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
     return writeLines(keys.map((keyAction) => (flags.json ? jsonLine(keyAction) : actionLine(keyAction))))
   }
   if (flags.dryRun) {
-    const plan = await revert(store, flags, printActions)
+    const plan = await revertAllPrefixes(store, flags, printActions)
     return print(flags, { ...plan, dryRun: true }, describePlan(plan, flags))
   }
   const plan = await showPlan(store, flags, progress)
@@ -123,7 +123,7 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
   // If the plan has no writes, the user was not asked to confirm, so nothing may be written now either. The
   // revert then runs as a dry run, only to list the skipped keys.
   const dryRun = plannedWriteCount === 0
-  const result = await revert(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
+  const result = await revertAllPrefixes(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
     await printActions(keys.filter(needsAttention))
     if (plannedWriteCount > 1000)
       progress.show(
@@ -142,18 +142,18 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
  */
 async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Promise<RevertResult> {
   const countByKind = new Map<string, number>()
-  let hiddenCount = 0
-  const plan = await revert(store, { ...flags, dryRun: true }, (keys, counts) => {
+  let unlistedKeyCount = 0
+  const plan = await revertAllPrefixes(store, { ...flags, dryRun: true }, (keys, counts) => {
     for (const keyAction of keys) {
-      const kind = keyAction.reason ?? keyAction.action
-      const count = countByKind.get(kind) ?? 0
-      countByKind.set(kind, count + 1)
-      if (count < maxExamples) progress.note(actionLine(keyAction))
-      else hiddenCount += 1
+      const reasonOrAction = keyAction.reason ?? keyAction.action
+      const countOfKind = countByKind.get(reasonOrAction) ?? 0
+      countByKind.set(reasonOrAction, countOfKind + 1)
+      if (countOfKind < maxExamples) progress.note(actionLine(keyAction))
+      else unlistedKeyCount += 1
     }
-    if (hiddenCount > 1000) progress.show(`planned ${keysText(writtenKeyCountOf(counts))}`, undefined)
+    if (unlistedKeyCount > 1000) progress.show(`planned ${keysText(writtenKeyCountOf(counts))}`, undefined)
   })
-  if (hiddenCount > 0) progress.note(`... and ${hiddenCount} more; --dry-run lists all`)
+  if (unlistedKeyCount > 0) progress.note(`... and ${unlistedKeyCount} more; --dry-run lists all`)
   progress.note(describePlan(plan, flags))
   return plan
 }

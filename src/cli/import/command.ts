@@ -25,7 +25,7 @@ export function addImportCommand(program: Command): void {
     .option(
       '--ignore-column <title>',
       'leave out this column of a CSV file; may be repeated',
-      (title: string, earlier: readonly string[] = []) => [...earlier, title],
+      (title: string, earlierTitles: readonly string[] = []) => [...earlierTitles, title],
     )
     .option('--dry-run', 'check the source and count its keys, but write nothing')
     .option('--if-absent', 'keep keys that already exist')

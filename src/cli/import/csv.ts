@@ -5,17 +5,17 @@ import { finished } from 'node:stream/promises'
 import { CsvError, Parser } from 'csv-parse'
 
 import { maxLineBytes } from '../../store/model/bounds.ts'
-import { encodingError, parseExpiry, type Row, rowError, textType } from './rows.ts'
+import { encodingError, type ImportRow, parseExpiry, rowError, textType } from './rows.ts'
 
 /** The allowed column titles, which are matched case-insensitively. */
-const columns = ['key', 'value', 'contentType', 'ttl', 'expires'] as const
+const allowedColumns = ['key', 'value', 'contentType', 'ttl', 'expires'] as const
 
-type Column = (typeof columns)[number]
+type Column = (typeof allowedColumns)[number]
 
 /** The meaning of each column. It is undefined for a column without a title, whose cells must be empty. */
-type Header = readonly (Column | 'ignored' | undefined)[]
+type CsvHeader = readonly (Column | 'ignored' | undefined)[]
 
-type Dialect = {
+type CsvDialect = {
   /** The delimiter. It includes a trailing space if the header has one, as in `key, value`. */
   readonly delimiter: string
   /** Whether the first line declares the delimiter, like Excel's `sep=;`. */
@@ -32,34 +32,34 @@ type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
  */
 export async function* csvRows(
   chunks: AsyncIterable<Buffer>,
-  head: string,
-  ignored: readonly string[] = [],
-): AsyncGenerator<readonly Row[]> {
-  const dialect = detectDialect(head)
-  let header: Header | undefined
+  firstText: string,
+  ignoredTitles: readonly string[] = [],
+): AsyncGenerator<readonly ImportRow[]> {
+  const dialect = detectDialect(firstText)
+  let header: CsvHeader | undefined
   for await (const records of csvRecords(chunks, dialect)) {
-    const rows: Row[] = []
+    const rows: ImportRow[] = []
     for (const record of records) {
       if (isBlank(record) || (dialect.hasSepLine && record.line === 1)) continue
-      if (header === undefined) header = readHeader(record, ignored)
+      if (header === undefined) header = readHeader(record, ignoredTitles)
       else rows.push(readRow(record, header, dialect))
     }
     yield rows
   }
 }
 
-function detectDialect(head: string): Dialect {
-  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(head)?.[1]
+function detectDialect(firstText: string): CsvDialect {
+  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(firstText)?.[1]
   return {
-    delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(head.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
+    delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(firstText.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
     hasSepLine: declaredDelimiter !== undefined,
-    hasCrLines: /^[^\r\n]*\r(?!\n)/.test(head),
+    hasCrLines: /^[^\r\n]*\r(?!\n)/.test(firstText),
   }
 }
 
 async function* csvRecords(
   chunks: AsyncIterable<Buffer>,
-  { delimiter, hasCrLines }: Dialect,
+  { delimiter, hasCrLines }: CsvDialect,
 ): AsyncGenerator<readonly CsvRecord[]> {
   const parsedRecords: (readonly string[])[] = []
   const parser = new Parser({
@@ -114,49 +114,49 @@ function isBlank({ cells }: CsvRecord): boolean {
   return cells.length === 1 ? cells[0]?.trim() === '' : cells.every((cell) => cell === '')
 }
 
-function readHeader({ cells, line }: CsvRecord, ignored: readonly string[]): Header {
+function readHeader({ cells, line }: CsvRecord, ignoredTitles: readonly string[]): CsvHeader {
   const header = cells.map((title) => {
     const matchesTitle = (name: string) => name.trim().toLowerCase() === title.trim().toLowerCase()
-    return ignored.some(matchesTitle) ? 'ignored' : columns.find(matchesTitle)
+    return ignoredTitles.some(matchesTitle) ? 'ignored' : allowedColumns.find(matchesTitle)
   })
   if (!header.includes('key') || !header.includes('value'))
     throw rowError(
       `line ${line}`,
       'must be JSON, or a CSV header with the columns key and value: remove any title or comment above the data',
     )
-  const wrongTitle = cells.find(
-    (title, at) =>
+  const unknownOrRepeatedTitle = cells.find(
+    (title, columnIndex) =>
       title.trim() !== '' &&
-      header[at] !== 'ignored' &&
-      (header[at] === undefined || header.indexOf(header[at]) !== at),
+      header[columnIndex] !== 'ignored' &&
+      (header[columnIndex] === undefined || header.indexOf(header[columnIndex]) !== columnIndex),
   )
-  if (wrongTitle === undefined) return header
+  if (unknownOrRepeatedTitle === undefined) return header
   throw rowError(
     `line ${line}`,
-    `has the column ${JSON.stringify(wrongTitle)}; columns must be among ${columns.join(', ')}, each at most once, or be named by --ignore-column`,
+    `has the column ${JSON.stringify(unknownOrRepeatedTitle)}; columns must be among ${allowedColumns.join(', ')}, each at most once, or be named by --ignore-column`,
   )
 }
 
-function readRow({ cells, line }: CsvRecord, header: Header, { delimiter }: Dialect): Row {
+function readRow({ cells, line }: CsvRecord, header: CsvHeader, { delimiter }: CsvDialect): ImportRow {
   const location = `line ${line}`
-  if (cells.some((text, at) => text !== '' && header[at] === undefined))
+  if (cells.some((text, columnIndex) => text !== '' && header[columnIndex] === undefined))
     throw rowError(
       location,
       `has more columns than the header: a field with ${JSON.stringify(delimiter)} must be quoted`,
     )
-  const cell = (column: Column): string | undefined => cells[header.indexOf(column)]
-  const optionalCell = (column: Column): string | undefined => cell(column)?.trim() || undefined
-  const key = cell('key') ?? ''
-  const value = cell('value')
+  const cellOf = (column: Column): string | undefined => cells[header.indexOf(column)]
+  const optionalCellOf = (column: Column): string | undefined => cellOf(column)?.trim() || undefined
+  const key = cellOf('key') ?? ''
+  const value = cellOf('value')
   if (key.trim() === '') throw rowError(location, 'has no key')
   if (value === undefined) throw rowError(location, 'has no value column')
-  const expiry = parseExpiry({ ttl: optionalCell('ttl'), expires: optionalCell('expires') }, location)
+  const expiry = parseExpiry({ ttl: optionalCellOf('ttl'), expires: optionalCellOf('expires') }, location)
   return {
     location,
     entry: {
       key,
       value: Buffer.from(value),
-      contentType: optionalCell('contentType') ?? textType,
+      contentType: optionalCellOf('contentType') ?? textType,
       ...expiry,
     },
   }

@@ -4,7 +4,13 @@ import { convertToUtf8 } from '../../node/config/text-bytes.ts'
 import { type Input, peek } from '../input.ts'
 import { csvRows } from './csv.ts'
 import { jsonSource } from './json.ts'
-import { type Clock, encodingError, type Format, type Losses, type Source } from './rows.ts'
+import {
+  type ClusterClock,
+  encodingError,
+  type Format,
+  type ImportLosses,
+  type ImportSource,
+} from './rows.ts'
 
 export type SourceOptions = {
   readonly format?: Format | undefined
@@ -13,7 +19,7 @@ export type SourceOptions = {
   readonly ignoreColumn?: readonly string[] | undefined
 }
 
-const headBytes = 4096
+const peekBytes = 4096
 
 /**
  * File types that users may try to import by mistake. Each has its magic bytes, their offset, and advice on
@@ -47,17 +53,17 @@ const unsupportedFiles: readonly (readonly [offset: number, magic: string, advic
 export async function fileSource(
   input: Input,
   options: SourceOptions,
-  losses: Losses,
-  now: Clock,
-): Promise<Source> {
+  losses: ImportLosses,
+  now: ClusterClock,
+): Promise<ImportSource> {
   const { format } = options
   if (format === 'redis')
     throw new Error('With --format redis the source must be a URL such as redis://127.0.0.1:6379.')
   const rawInput = await peekAtStart(input.read())
-  const signature = rawInput.head.toString('latin1', 0, 32)
-  const advice = unsupportedFiles.find(([offset, magic]) => signature.startsWith(magic, offset))?.[2]
+  const magicBytesText = rawInput.head.toString('latin1', 0, 32)
+  const advice = unsupportedFiles.find(([offset, magic]) => magicBytesText.startsWith(magic, offset))?.[2]
   if (advice !== undefined) throw new Error(`The file is ${advice}.`)
-  if (format === 'spin' || signature.startsWith('SQLite format 3\0')) {
+  if (format === 'spin' || magicBytesText.startsWith('SQLite format 3\0')) {
     if ((format ?? 'spin') !== 'spin')
       throw new Error('The file is an SQLite database, so --format must be spin.')
     // Load the module lazily, because Node 22 prints a warning when node:sqlite is loaded.
@@ -65,17 +71,17 @@ export async function fileSource(
     return { format: 'spin', rows: spinRows({ ...input, ...rawInput }, options, losses) }
   }
   const { head, chunks } = await peekAtStart(withoutByteOrderMark(convertToUtf8(rawInput.chunks)))
-  const text = head.toString('utf8', 0, headBytes)
+  const firstText = head.toString('utf8', 0, peekBytes)
   // UTF-16 without a byte order mark has null bytes.
-  if (text.slice(0, 4).includes('\0')) throw encodingError('line 1')
+  if (firstText.slice(0, 4).includes('\0')) throw encodingError('line 1')
   // Refuse empty input, because that is what a failed command before the pipe produces, and it must not look
   // like a successful import.
-  if (head.length < headBytes && text.trim() === '' && format !== 'ndjson')
+  if (head.length < peekBytes && firstText.trim() === '' && format !== 'ndjson')
     throw new Error(
       'The input is empty: check the command that wrote it, or use --format ndjson to allow that.',
     )
-  if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(text)))
-    return { format: 'csv', rows: csvRows(chunks, text, options.ignoreColumn) }
+  if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(firstText)))
+    return { format: 'csv', rows: csvRows(chunks, firstText, options.ignoreColumn) }
   return jsonSource(chunks, format, losses, now)
 }
 
@@ -86,10 +92,10 @@ export async function fileSource(
 async function peekAtStart(
   stream: AsyncIterable<Buffer>,
 ): Promise<{ readonly head: Buffer; readonly chunks: AsyncIterable<Buffer> }> {
-  let bytes = 0
+  let peekedBytes = 0
   const peekedStream = await peek(stream, (chunk) => {
-    bytes += chunk.length
-    return bytes >= headBytes
+    peekedBytes += chunk.length
+    return peekedBytes >= peekBytes
   })
   return { head: Buffer.concat(peekedStream.peekedItems), chunks: peekedStream.wholeStream }
 }

@@ -10,8 +10,8 @@ import { type Input, openInput } from '../input.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
 import { fileSource, type SourceOptions } from './file-source.ts'
 import { type ImportPosition, Journal } from './journal.ts'
-import { type Clock, type Format, Losses, type Row, type Source } from './rows.ts'
-import { Target, type TargetOptions } from './target.ts'
+import { type ClusterClock, type Format, ImportLosses, type ImportRow, type ImportSource } from './rows.ts'
+import { ImportTarget, type TargetOptions } from './target.ts'
 
 export type ImportOptions = SourceOptions & TargetOptions
 
@@ -20,41 +20,45 @@ export type ImportResult = Omit<ImportPosition, 'location'> & {
   readonly stores: readonly string[]
   /** How many of the keys that this run has set existed before. */
   readonly overwritten: number
-  readonly losses: Losses
+  readonly losses: ImportLosses
 }
 
-type Context = { readonly api: ApiClient; readonly progress: ProgressBar; readonly options: ImportOptions }
+type ImportContext = {
+  readonly api: ApiClient
+  readonly progress: ProgressBar
+  readonly options: ImportOptions
+}
 
 /** The most bytes in one request, unless a single value is larger. */
 const maxBatchBytes = 4 * 1024 * 1024
 
-/** Imports from `name`, which is a path, `-` for standard input, or the URL of a Redis server. */
-export async function runImport(name: string, context: Context): Promise<ImportResult> {
+/** Imports from `sourceName`, which is a path, `-` for standard input, or the URL of a Redis server. */
+export async function runImport(sourceName: string, context: ImportContext): Promise<ImportResult> {
   const { api, options } = context
-  const input = /^[a-z]+:\/\//i.test(name) ? name : await openInput(name)
-  const target = new Target(api, options)
+  const input = /^[a-z]+:\/\//i.test(sourceName) ? sourceName : await openInput(sourceName)
+  const target = new ImportTarget(api, options)
   const isResumableFile = typeof input !== 'string' && input.stats !== undefined && !options.dryRun
   const journal = isResumableFile ? await journalOf(input, context) : undefined
   const resumePosition = await journal?.read()
   if (resumePosition !== undefined) context.progress.note(`resuming after ${resumePosition.location}`)
-  const now = await target.clock()
+  const now = await target.clusterClock()
   const printedWarnings = new Set<string>()
   /**
    * Starts one pass over the source. Each warning is printed as soon as it is known, and only once for all
    * passes.
    */
-  const openSourceForOnePass = async (losses: Losses): Promise<Source> => {
+  const openSourceForOnePass = async (losses: ImportLosses): Promise<ImportSource> => {
     const source = await openSource(input, losses, now, context)
     return { ...source, rows: withWarnings(source, losses, printedWarnings, context.progress) }
   }
   const totalRows = isResumableFile
-    ? await checkSource(await openSourceForOnePass(new Losses()), target, context)
+    ? await checkSource(await openSourceForOnePass(new ImportLosses()), target, context)
     : undefined
-  const losses = new Losses()
+  const losses = new ImportLosses()
   const source = await openSourceForOnePass(losses)
   const counts = await copyRows(
     source,
-    { target, journal, start: resumePosition, total: totalRows ?? source.estimate },
+    { target, journal, resumePosition, totalRows: totalRows ?? source.estimatedRowCount },
     context,
   )
   await journal?.remove()
@@ -62,11 +66,11 @@ export async function runImport(name: string, context: Context): Promise<ImportR
 }
 
 async function* withWarnings(
-  source: Source,
-  losses: Losses,
+  source: ImportSource,
+  losses: ImportLosses,
   printedWarnings: Set<string>,
   progress: ProgressBar,
-): Source['rows'] {
+): ImportSource['rows'] {
   const printWarnings = () => {
     for (const warning of losses.warnings.splice(0)) {
       if (!printedWarnings.has(warning)) progress.note(warning)
@@ -83,11 +87,11 @@ async function* withWarnings(
 
 async function openSource(
   input: Input | string,
-  losses: Losses,
-  now: Clock,
-  { api, options }: Context,
-): Promise<Source> {
-  let source: Source
+  losses: ImportLosses,
+  now: ClusterClock,
+  { api, options }: ImportContext,
+): Promise<ImportSource> {
+  let source: ImportSource
   if (typeof input !== 'string') {
     source = await fileSource(input, options, losses, now)
   } else if (!/^rediss?:/i.test(input)) {
@@ -109,7 +113,7 @@ async function openSource(
 
 async function journalOf(
   { path, stats }: Input,
-  { api, options, progress }: Context,
+  { api, options, progress }: ImportContext,
 ): Promise<Journal | undefined> {
   // An SQLite database with a write-ahead log cannot be resumed. The journal recognizes an unchanged source
   // by the size and times of its file, but such a database can change while its main file stays the same.
@@ -121,71 +125,90 @@ async function journalOf(
 }
 
 /** Checks every row of the source without writing, and returns the number of rows. */
-async function checkSource(source: Source, target: Target, { progress }: Context): Promise<number> {
+async function checkSource(
+  source: ImportSource,
+  target: ImportTarget,
+  { progress }: ImportContext,
+): Promise<number> {
   let rowCount = 0
-  for await (const rows of batches(source, 0)) {
-    await target.check(await target.withoutExpired(rows))
+  for await (const rows of splitIntoBatches(source, 0)) {
+    await target.checkRows(await target.withoutExpired(rows))
     rowCount += rows.length
     if (rowCount > operationLimits.operations) progress.show(`checked ${keysText(rowCount)}`, undefined)
   }
   return rowCount
 }
 
-type CopyPlan = {
-  readonly target: Target
+type CopyRowsOptions = {
+  readonly target: ImportTarget
   readonly journal: Journal | undefined
-  readonly start: ImportPosition | undefined
-  readonly total: number | undefined
+  readonly resumePosition: ImportPosition | undefined
+  readonly totalRows: number | undefined
 }
 
 async function copyRows(
-  source: Source,
-  { target, journal, start, total }: CopyPlan,
-  { options, progress }: Context,
+  source: ImportSource,
+  { target, journal, resumePosition, totalRows }: CopyRowsOptions,
+  { options, progress }: ImportContext,
 ): Promise<Pick<ImportResult, 'keys' | 'expired' | 'kept' | 'overwritten'>> {
-  let { keys, expired, kept } = start ?? { keys: 0, expired: 0, kept: 0 }
-  let overwritten = 0
+  let {
+    keys: writtenCount,
+    expired: expiredCount,
+    kept: keptCount,
+  } = resumePosition ?? { keys: 0, expired: 0, kept: 0 }
+  let overwrittenCount = 0
   try {
-    for await (const batch of batches(source, keys + expired + kept)) {
+    for await (const batch of splitIntoBatches(source, writtenCount + expiredCount + keptCount)) {
       const unexpiredRows = await target.withoutExpired(batch)
-      const existingCount = await target.send(unexpiredRows)
-      expired += batch.length - unexpiredRows.length
-      keys += unexpiredRows.length - (options.ifAbsent ? existingCount : 0)
-      if (options.ifAbsent) kept += existingCount
-      else overwritten += existingCount
-      const handledRows = keys + expired + kept
-      if (handledRows === total) continue
-      await journal?.write({ keys, expired, kept, location: batch.at(-1)?.location ?? '' })
+      const existingCount = await target.writeRows(unexpiredRows)
+      expiredCount += batch.length - unexpiredRows.length
+      writtenCount += unexpiredRows.length - (options.ifAbsent ? existingCount : 0)
+      if (options.ifAbsent) keptCount += existingCount
+      else overwrittenCount += existingCount
+      const handledRows = writtenCount + expiredCount + keptCount
+      if (handledRows === totalRows) continue
+      await journal?.write({
+        keys: writtenCount,
+        expired: expiredCount,
+        kept: keptCount,
+        location: batch.at(-1)?.location ?? '',
+      })
       progress.show(
         `${options.dryRun ? 'checked' : 'sent'} ${keysText(handledRows)}`,
-        total ? handledRows / total : undefined,
+        totalRows ? handledRows / totalRows : undefined,
       )
     }
   } catch (error) {
-    if (keys > 0 && !options.dryRun)
-      progress.note(`The import stopped after setting at least ${keysText(keys)}.`)
+    if (writtenCount > 0 && !options.dryRun)
+      progress.note(`The import stopped after setting at least ${keysText(writtenCount)}.`)
     throw error
   }
-  return { keys, expired, kept, overwritten }
+  return { keys: writtenCount, expired: expiredCount, kept: keptCount, overwritten: overwrittenCount }
 }
 
-/** Skips the first `skip` rows, and yields the rest in groups that fit into one request. */
-async function* batches(source: Source, skip: number): AsyncGenerator<readonly Row[]> {
-  let batch: Row[] = []
-  let bytes = 0
-  let seenRows = 0
+/** Skips the first `rowsToSkip` rows, and yields the rest in groups that fit into one request. */
+async function* splitIntoBatches(
+  source: ImportSource,
+  rowsToSkip: number,
+): AsyncGenerator<readonly ImportRow[]> {
+  let batch: ImportRow[] = []
+  let batchBytes = 0
+  let rowNumber = 0
   for await (const rows of source.rows) {
     for (const row of rows) {
-      seenRows += 1
-      if (seenRows <= skip) continue
-      const size = row.entry.key.length + row.entry.value.length
-      if (batch.length === operationLimits.operations || (batch.length > 0 && bytes + size > maxBatchBytes)) {
+      rowNumber += 1
+      if (rowNumber <= rowsToSkip) continue
+      const rowBytes = row.entry.key.length + row.entry.value.length
+      if (
+        batch.length === operationLimits.operations ||
+        (batch.length > 0 && batchBytes + rowBytes > maxBatchBytes)
+      ) {
         yield batch
         batch = []
-        bytes = 0
+        batchBytes = 0
       }
       batch.push(row)
-      bytes += size
+      batchBytes += rowBytes
     }
   }
   if (batch.length > 0) yield batch

@@ -40,18 +40,20 @@ export class Journal {
    */
   async read(): Promise<ImportPosition | undefined> {
     try {
-      const { work, done } = Object(JSON.parse(await readFile(this.#path, 'utf8')))
-      return work === this.#identityHash ? done : undefined
+      const { work: savedIdentityHash, done: position } = Object(
+        JSON.parse(await readFile(this.#path, 'utf8')),
+      )
+      return savedIdentityHash === this.#identityHash ? position : undefined
     } catch (error) {
       if (!(error instanceof SyntaxError) && !hasCode(error, 'ENOENT')) this.#disableAfterError(error)
       return undefined
     }
   }
 
-  async write(done: ImportPosition): Promise<void> {
+  async write(position: ImportPosition): Promise<void> {
     if (!this.#isWritable) return
     try {
-      await writeFile(`${this.#path}.new`, JSON.stringify({ work: this.#identityHash, done }))
+      await writeFile(`${this.#path}.new`, JSON.stringify({ work: this.#identityHash, done: position }))
       await rename(`${this.#path}.new`, this.#path)
     } catch (error) {
       this.#disableAfterError(error)

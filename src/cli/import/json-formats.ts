@@ -4,11 +4,11 @@
 import { type JsonRules, JsonScanner } from '../../api/codec/json-scan.ts'
 import type { JsonRecord } from './json-records.ts'
 import {
-  type Clock,
+  type ClusterClock,
   expiringAt,
   type Format,
-  type Losses,
-  type NewKey,
+  type ImportLosses,
+  type KeyToSet,
   parseExpiry,
   rowError,
   textType,
@@ -18,24 +18,28 @@ export type JsonFormat = Exclude<Format, 'csv' | 'spin' | 'redis'>
 
 type RecordReader = {
   /** Converts one record. Returns undefined for a record that sets no key, such as an end line. */
-  readonly read: (record: JsonRecord) => NewKey | undefined
+  readonly read: (record: JsonRecord) => KeyToSet | undefined
   /** Called at the end of the file. Throws if the file is truncated. */
   readonly end?: () => void
 }
 
-export const recordReaders: Readonly<Record<JsonFormat, (losses: Losses, now: Clock) => RecordReader>> = {
+export const recordReaders: Readonly<
+  Record<JsonFormat, (losses: ImportLosses, now: ClusterClock) => RecordReader>
+> = {
   trivet: exportReader,
-  ndjson: () => ({ read: (record) => (record.fields['end'] === true ? undefined : readNative(record)) }),
-  json: plainReader,
-  cloudflare: plainReader,
+  ndjson: () => ({
+    read: (record) => (record.fields['end'] === true ? undefined : readTrivetRecord(record)),
+  }),
+  json: plainJsonReader,
+  cloudflare: plainJsonReader,
   consul: consulReader,
   etcd: etcdReader,
 }
 
 const commonFields = ['key', 'value', 'text', 'json', 'contentType', 'ttl', 'expires']
-const nativeFields = [...commonFields, 'revision', 'size']
+const trivetFields = [...commonFields, 'revision', 'size']
 export const cloudflareFields = ['base64', 'expiration', 'expiration_ttl', 'metadata']
-const plainFields = [...commonFields, ...cloudflareFields]
+const plainJsonFields = [...commonFields, ...cloudflareFields]
 const consulFields = ['key', 'flags', 'value', 'namespace', 'partition']
 const etcdFields = ['key', 'value', 'create_revision', 'mod_revision', 'version', 'lease']
 
@@ -52,7 +56,7 @@ function exportReader(): RecordReader {
       if (fields['end'] !== true) {
         exportedCount += 1
         if ('revision' in fields && 'size' in fields) lastExportedLocation = location
-        return readNative(record)
+        return readTrivetRecord(record)
       }
       if (fields['count'] !== exportedCount)
         throw rowError(
@@ -73,8 +77,8 @@ function exportReader(): RecordReader {
   }
 }
 
-function readNative(record: JsonRecord): NewKey {
-  const key = readKey(record, nativeFields)
+function readTrivetRecord(record: JsonRecord): KeyToSet {
+  const key = readKey(record, trivetFields)
   const name = nameOfValueField(record)
   const content =
     name === 'value'
@@ -87,27 +91,27 @@ function readNative(record: JsonRecord): NewKey {
  * Reads both plain JSON arrays and Cloudflare's bulk format. They share a reader because Cloudflare only adds
  * optional fields, which may first appear anywhere in the file.
  */
-function plainReader(losses: Losses, now: Clock): RecordReader {
+function plainJsonReader(losses: ImportLosses, now: ClusterClock): RecordReader {
   return {
     read: (record) => {
-      const key = readKey(record, plainFields)
+      const key = readKey(record, plainJsonFields)
       const name = nameOfValueField(record)
       const isBase64 = record.fields['base64'] ?? false
       if (typeof isBase64 !== 'boolean') throw fieldError(record, 'base64', 'true or false')
-      if ((record.fields['metadata'] ?? null) !== null) losses.drop('metadata')
+      if ((record.fields['metadata'] ?? null) !== null) losses.countDroppedAttribute('metadata')
       const content = isBase64 ? { value: readBase64(record, name) } : readContent(record, name)
       return { key, ...content, ...readContentType(record), ...readPlainExpiry(record, now) }
     },
   }
 }
 
-function readPlainExpiry(record: JsonRecord, now: Clock): Pick<NewKey, 'ttl' | 'expires'> {
+function readPlainExpiry(record: JsonRecord, now: ClusterClock): Pick<KeyToSet, 'ttl' | 'expires'> {
   const ttl = readSeconds(record, 'expiration_ttl')
   // Like Cloudflare, prefer the TTL if a row has both a TTL and an expiry time.
   const seconds = ttl ?? readSeconds(record, 'expiration')
-  const nativeExpiry = readExpiry(record)
-  if (seconds === undefined) return nativeExpiry
-  if (nativeExpiry.ttl !== 'none') throw rowError(record.location, 'has two TTLs, and must have only one')
+  const trivetExpiry = readExpiry(record)
+  if (seconds === undefined) return trivetExpiry
+  if (trivetExpiry.ttl !== 'none') throw rowError(record.location, 'has two TTLs, and must have only one')
   return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : now()))
 }
 
@@ -123,18 +127,18 @@ function readSeconds(record: JsonRecord, name: string): number | undefined {
   throw fieldError(record, name, 'a positive number of seconds')
 }
 
-function consulReader(losses: Losses): RecordReader {
+function consulReader(losses: ImportLosses): RecordReader {
   let firstPartitionAndNamespace: string | undefined
   return {
     read: (record) => {
       const { fields, location } = record
       const key = readKey(record, consulFields)
-      const scope = `${fields['partition']}/${fields['namespace']}`
-      firstPartitionAndNamespace ??= scope
-      if (scope !== firstPartitionAndNamespace)
+      const partitionAndNamespace = `${fields['partition']}/${fields['namespace']}`
+      firstPartitionAndNamespace ??= partitionAndNamespace
+      if (partitionAndNamespace !== firstPartitionAndNamespace)
         throw rowError(location, 'is from a second Consul namespace: export and import each one separately')
       if (!('value' in fields)) throw rowError(location, 'has no "value"')
-      if ((fields['flags'] ?? 0) !== 0) losses.drop('flags')
+      if ((fields['flags'] ?? 0) !== 0) losses.countDroppedAttribute('flags')
       return {
         key,
         value: fields['value'] === null ? Buffer.alloc(0) : readBase64(record, 'value'),
@@ -144,26 +148,26 @@ function consulReader(losses: Losses): RecordReader {
   }
 }
 
-function etcdReader(losses: Losses): RecordReader {
-  let count = 0
+function etcdReader(losses: ImportLosses): RecordReader {
+  let keyCount = 0
   return {
     read: (record) => {
       const { fields, location, origin } = record
       if (origin === 'envelope' || 'header' in fields) {
-        const totalKeys = fields['count'] ?? count
-        if (fields['more'] === true || Number(totalKeys) !== count)
+        const totalKeys = fields['count'] ?? keyCount
+        if (fields['more'] === true || Number(totalKeys) !== keyCount)
           throw rowError(
             location,
-            `begins a truncated etcd export with ${count} of ${totalKeys} keys: run etcdctl get without --limit, or remove "count" from an edited file`,
+            `begins a truncated etcd export with ${keyCount} of ${totalKeys} keys: run etcdctl get without --limit, or remove "count" from an edited file`,
           )
-        count = 0
+        keyCount = 0
         return undefined
       }
-      count += 1
+      keyCount += 1
       readKey(record, etcdFields)
       const key = losses.decodeKey(readBase64(record, 'key'))
       if (key === undefined) return undefined
-      if (Number(fields['lease'] ?? 0) !== 0) losses.drop('lease')
+      if (Number(fields['lease'] ?? 0) !== 0) losses.countDroppedAttribute('lease')
       // etcd omits the field `value` if the value is empty.
       return { key, value: 'value' in fields ? readBase64(record, 'value') : Buffer.alloc(0), ttl: 'none' }
     },
@@ -171,27 +175,27 @@ function etcdReader(losses: Losses): RecordReader {
 }
 
 /** Returns a record's key. Also refuses unknown fields, because ignoring them could lose data. */
-function readKey(record: JsonRecord, allowed: readonly string[]): string {
+function readKey(record: JsonRecord, allowedFields: readonly string[]): string {
   const key = readString(record, 'key')
   if (key === undefined)
     throw rowError(record.location, 'has no "key": each record must look like {"key": "a", "value": ...}')
   for (const name in record.fields) {
-    if (!allowed.includes(name))
+    if (!allowedFields.includes(name))
       throw rowError(
         record.location,
-        `has a field ${JSON.stringify(name)}; fields must be among ${allowed.join(', ')}`,
+        `has a field ${JSON.stringify(name)}; fields must be among ${allowedFields.join(', ')}`,
       )
   }
   return key
 }
 
 function nameOfValueField({ fields, location }: JsonRecord): string {
-  const [name, second] = ['value', 'text', 'json'].filter((one) => one in fields)
-  if (name !== undefined && second === undefined) return name
+  const [name, secondName] = ['value', 'text', 'json'].filter((fieldName) => fieldName in fields)
+  if (name !== undefined && secondName === undefined) return name
   throw rowError(location, 'must have exactly one of "value", "text" and "json"')
 }
 
-function readContent(record: JsonRecord, name: string): Pick<NewKey, 'value' | 'contentType'> {
+function readContent(record: JsonRecord, name: string): Pick<KeyToSet, 'value' | 'contentType'> {
   if (name === 'json' || (name === 'value' && typeof record.fields[name] !== 'string'))
     return { value: rawJsonOfField(record, name), contentType: 'application/json' }
   const text = readString(record, name)
@@ -199,12 +203,12 @@ function readContent(record: JsonRecord, name: string): Pick<NewKey, 'value' | '
   return { value: Buffer.from(text), contentType: textType }
 }
 
-function readContentType(record: JsonRecord): Pick<NewKey, 'contentType'> {
+function readContentType(record: JsonRecord): Pick<KeyToSet, 'contentType'> {
   const contentType = readString(record, 'contentType')
   return contentType === undefined ? {} : { contentType }
 }
 
-function readExpiry(record: JsonRecord): Pick<NewKey, 'ttl' | 'expires'> {
+function readExpiry(record: JsonRecord): Pick<KeyToSet, 'ttl' | 'expires'> {
   return parseExpiry(
     { ttl: readString(record, 'ttl'), expires: readString(record, 'expires') },
     record.location,

@@ -35,51 +35,54 @@ const maxEnvelopeBytes = 4096
  * of the first error.
  */
 export async function* jsonRecords(chunks: AsyncIterable<Buffer>): AsyncGenerator<readonly JsonRecord[]> {
-  const splitter = new Splitter()
+  const splitter = new RecordSplitter()
   for await (const chunk of chunks) yield splitter.push(chunk)
   splitter.end()
 }
 
-type OpenRecord = Pick<JsonRecord, 'origin' | 'location'> & { readonly parts: Buffer[]; length: number }
+type UnfinishedRecord = Pick<JsonRecord, 'origin' | 'location'> & {
+  readonly chunks: Buffer[]
+  byteLength: number
+}
 
-type OpenList = {
+type UnfinishedList = {
   readonly line: number
   /**
    * If this list is the `kvs` array of an etcd export: the enclosing object, which continues after the list.
    */
-  readonly envelope: OpenRecord | undefined
-  items: number
-  expected: 'item or end' | 'item' | 'comma or end'
+  readonly envelope: UnfinishedRecord | undefined
+  itemCount: number
+  expectedNext: 'item or end' | 'item' | 'comma or end'
 }
 
-class Splitter {
+class RecordSplitter {
   #line = 1
   #isAfterCarriageReturn = false
-  #currentList: OpenList | undefined
-  #currentRecord: OpenRecord | undefined
-  #depth = 0
+  #currentList: UnfinishedList | undefined
+  #currentRecord: UnfinishedRecord | undefined
+  #bracketDepth = 0
   #isInString = false
   #isEscaped = false
 
   push(chunk: Buffer): readonly JsonRecord[] {
     const records: JsonRecord[] = []
-    let at = 0
-    while (at < chunk.length) {
+    let offset = 0
+    while (offset < chunk.length) {
       const record = this.#currentRecord
       if (record === undefined) {
-        this.#readByteBetweenRecords(chunk[at])
+        this.#readByteBetweenRecords(chunk[offset])
         // If this byte has opened a record, the position stays, so that the next iteration reads the byte as
         // part of that record.
-        if (this.#currentRecord === undefined) at += 1
+        if (this.#currentRecord === undefined) offset += 1
         continue
       }
-      const end = this.#scan(chunk, at, record)
-      record.parts.push(chunk.subarray(at, end))
-      record.length += end - at
-      at = end
-      if (record.length > maxLineBytes)
+      const endOffset = this.#scanRecordBytes(chunk, offset, record)
+      record.chunks.push(chunk.subarray(offset, endOffset))
+      record.byteLength += endOffset - offset
+      offset = endOffset
+      if (record.byteLength > maxLineBytes)
         throw rowError(record.location, `begins a JSON object that must end within ${maxLineBytes} bytes`)
-      if (this.#depth > 0) continue
+      if (this.#bracketDepth > 0) continue
       if (this.#currentList?.envelope !== record) records.push(parseRecord(record))
       this.#currentRecord = undefined
     }
@@ -105,49 +108,49 @@ class Splitter {
     this.#countLine(byte)
     if (byte === space || byte === lineFeed || byte === carriageReturn || byte === tab) return
     const list = this.#currentList
-    const line = `line ${this.#line}`
+    const lineLocation = `line ${this.#line}`
     if (list === undefined) {
       if (byte === openArray) this.#openList(undefined)
       else if (byte === openObject)
-        this.#currentRecord = { origin: 'top', location: line, parts: [], length: 0 }
-      else throw rowError(line, 'must be a JSON object')
+        this.#currentRecord = { origin: 'top', location: lineLocation, chunks: [], byteLength: 0 }
+      else throw rowError(lineLocation, 'must be a JSON object')
     } else if (byte === closeArray) {
-      if (list.expected === 'item')
-        throw rowError(line, 'ends an array after a trailing comma, which JSON does not allow')
+      if (list.expectedNext === 'item')
+        throw rowError(lineLocation, 'ends an array after a trailing comma, which JSON does not allow')
       this.#currentList = undefined
       if (list.envelope === undefined) return
       this.#currentRecord = { ...list.envelope, origin: 'envelope' }
-      this.#depth = 2
-    } else if (list.expected === 'comma or end') {
-      if (byte !== comma) throw rowError(line, `must have a comma or ] after item ${list.items}`)
-      list.expected = 'item'
+      this.#bracketDepth = 2
+    } else if (list.expectedNext === 'comma or end') {
+      if (byte !== comma) throw rowError(lineLocation, `must have a comma or ] after item ${list.itemCount}`)
+      list.expectedNext = 'item'
     } else {
-      list.items += 1
-      list.expected = 'comma or end'
-      const location = this.#line === list.line ? `${line}, item ${list.items}` : line
+      list.itemCount += 1
+      list.expectedNext = 'comma or end'
+      const location = this.#line === list.line ? `${lineLocation}, item ${list.itemCount}` : lineLocation
       if (byte !== openObject)
         throw rowError(location, 'must be a JSON object such as {"key": "a", "value": "b"}')
       this.#currentRecord = {
         origin: list.envelope === undefined ? 'array' : 'kvs',
         location,
-        parts: [],
-        length: 0,
+        chunks: [],
+        byteLength: 0,
       }
     }
   }
 
-  #openList(envelope: OpenRecord | undefined): void {
-    this.#currentList = { line: this.#line, envelope, items: 0, expected: 'item or end' }
-    this.#depth = 0
+  #openList(envelope: UnfinishedRecord | undefined): void {
+    this.#currentList = { line: this.#line, envelope, itemCount: 0, expectedNext: 'item or end' }
+    this.#bracketDepth = 0
   }
 
   /**
    * Scans the bytes of the current record in this chunk, and returns the position at which it has stopped. It
    * stops after the record's end, after the bracket that opens etcd's array `kvs`, or at the chunk's end.
    */
-  #scan(chunk: Buffer, start: number, record: OpenRecord): number {
-    for (let at = start; at < chunk.length; at++) {
-      const byte = chunk[at]
+  #scanRecordBytes(chunk: Buffer, startOffset: number, record: UnfinishedRecord): number {
+    for (let offset = startOffset; offset < chunk.length; offset++) {
+      const byte = chunk[offset]
       if (this.#isInString) {
         if (byte === quote && !this.#isEscaped) this.#isInString = false
         this.#isEscaped = byte === backslash && !this.#isEscaped
@@ -155,27 +158,27 @@ class Splitter {
       }
       this.#countLine(byte)
       if (byte === quote) this.#isInString = true
-      else if (byte === closeObject || byte === closeArray) this.#depth -= 1
+      else if (byte === closeObject || byte === closeArray) this.#bracketDepth -= 1
       else if (
         byte === openArray &&
-        this.#depth === 1 &&
-        opensEtcdKvsArray(record, chunk.subarray(start, at))
+        this.#bracketDepth === 1 &&
+        opensEtcdKvsArray(record, chunk.subarray(startOffset, offset))
       )
         this.#openList(record)
-      else if (byte === openObject || byte === openArray) this.#depth += 1
-      if (this.#depth === 0) return at + 1
+      else if (byte === openObject || byte === openArray) this.#bracketDepth += 1
+      if (this.#bracketDepth === 0) return offset + 1
     }
     return chunk.length
   }
 }
 
-function opensEtcdKvsArray({ origin, parts, length }: OpenRecord, last: Buffer): boolean {
-  if (origin !== 'top' || length + last.length > maxEnvelopeBytes) return false
-  return /[{,]\s*"kvs"\s*:\s*$/.test(Buffer.concat([...parts, last]).toString())
+function opensEtcdKvsArray({ origin, chunks, byteLength }: UnfinishedRecord, lastChunk: Buffer): boolean {
+  if (origin !== 'top' || byteLength + lastChunk.length > maxEnvelopeBytes) return false
+  return /[{,]\s*"kvs"\s*:\s*$/.test(Buffer.concat([...chunks, lastChunk]).toString())
 }
 
-function parseRecord({ origin, location, parts }: OpenRecord): JsonRecord {
-  const bytes = (parts.length === 1 ? parts[0] : undefined) ?? Buffer.concat(parts)
+function parseRecord({ origin, location, chunks }: UnfinishedRecord): JsonRecord {
+  const bytes = (chunks.length === 1 ? chunks[0] : undefined) ?? Buffer.concat(chunks)
   if (!isUtf8(bytes)) throw encodingError(location)
   try {
     return { origin, location, bytes, fields: JSON.parse(bytes.toString()) }

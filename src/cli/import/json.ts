@@ -5,7 +5,7 @@ import { isUtf8 } from 'node:buffer'
 import { peek } from '../input.ts'
 import { cloudflareFields, decodeBase64, type JsonFormat, recordReaders } from './json-formats.ts'
 import { type JsonRecord, jsonRecords } from './json-records.ts'
-import { type Clock, type Losses, type Row, rowError, type Source } from './rows.ts'
+import { type ClusterClock, type ImportLosses, type ImportRow, type ImportSource, rowError } from './rows.ts'
 
 /** The format is detected from the records in about this many bytes at the start of the file. */
 const sampleBytes = 1024 * 1024
@@ -19,20 +19,20 @@ const maxWarnings = 10
 export async function jsonSource(
   chunks: AsyncIterable<Buffer>,
   givenFormat: JsonFormat | undefined,
-  losses: Losses,
-  now: Clock,
-): Promise<Source> {
-  let bytes = 0
-  const { peekedItems, wholeStream } = await peek(jsonRecords(chunks), (records) => {
-    for (const record of records) bytes += record.bytes.length
-    return bytes >= sampleBytes
+  losses: ImportLosses,
+  now: ClusterClock,
+): Promise<ImportSource> {
+  let sampledBytes = 0
+  const { peekedItems: firstRecords, wholeStream: allRecords } = await peek(jsonRecords(chunks), (records) => {
+    for (const record of records) sampledBytes += record.bytes.length
+    return sampledBytes >= sampleBytes
   })
-  const format = givenFormat ?? detectFormat(peekedItems.flat())
+  const format = givenFormat ?? detectFormat(firstRecords.flat())
   const reader = recordReaders[format](losses, now)
-  async function* rows(): AsyncGenerator<readonly Row[]> {
+  async function* rows(): AsyncGenerator<readonly ImportRow[]> {
     let plainValueCount = 0
     let firstOrigin: JsonRecord['origin'] | undefined
-    for await (const records of wholeStream) {
+    for await (const records of allRecords) {
       yield records.flatMap((record) => {
         const { origin, location } = record
         firstOrigin ??= origin
@@ -41,10 +41,10 @@ export async function jsonSource(
         if (givenFormat === undefined && format === 'trivet' && isTextMistakenForBase64(record))
           throw ambiguityError(record)
         const entry = reader.read(record)
-        const isNative = format === 'trivet' || format === 'ndjson'
-        const isExported = isNative && 'revision' in record.fields
+        const isTrivetFormat = format === 'trivet' || format === 'ndjson'
+        const isExported = isTrivetFormat && 'revision' in record.fields
         if (
-          isNative &&
+          isTrivetFormat &&
           !isExported &&
           record.fields['value'] &&
           looksLikePlainText(record) &&
@@ -63,23 +63,23 @@ export async function jsonSource(
   return { format, rows: rows() }
 }
 
-function detectFormat(sample: readonly JsonRecord[]): JsonFormat {
-  const [firstRecord] = sample
+function detectFormat(sampleRecords: readonly JsonRecord[]): JsonFormat {
+  const [firstRecord] = sampleRecords
   if (firstRecord === undefined) return 'json'
-  const hasFields = (...names: readonly string[]): boolean =>
-    sample.some(({ fields }) => names.some((name) => name in fields))
-  if (firstRecord.origin === 'kvs' || hasFields('mod_revision')) {
-    if (hasFields('value')) return 'etcd'
+  const sampleHasAnyField = (...names: readonly string[]): boolean =>
+    sampleRecords.some(({ fields }) => names.some((name) => name in fields))
+  if (firstRecord.origin === 'kvs' || sampleHasAnyField('mod_revision')) {
+    if (sampleHasAnyField('value')) return 'etcd'
     throw rowError(
       firstRecord.location,
       'begins an etcd export without values: export without --keys-only, or use --format etcd if the values are empty',
     )
   }
   if ('revision' in Object(firstRecord.fields['header'])) return 'etcd'
-  if (sample.every(({ fields }) => 'flags' in fields)) return 'consul'
-  if (hasFields(...cloudflareFields)) return 'cloudflare'
-  if (hasFields('revision', 'end')) return 'trivet'
-  const recordsWithValue = sample.filter(({ fields }) => 'value' in fields && fields['value'] !== '')
+  if (sampleRecords.every(({ fields }) => 'flags' in fields)) return 'consul'
+  if (sampleHasAnyField(...cloudflareFields)) return 'cloudflare'
+  if (sampleHasAnyField('revision', 'end')) return 'trivet'
+  const recordsWithValue = sampleRecords.filter(({ fields }) => 'value' in fields && fields['value'] !== '')
   if (recordsWithValue.some(({ fields }) => typeof fields['value'] !== 'string')) return 'json'
   const isAllBase64 = recordsWithValue.every(({ fields }) => decodeBase64(fields['value']) !== undefined)
   if (firstRecord.origin === 'array') {
@@ -92,7 +92,7 @@ function detectFormat(sample: readonly JsonRecord[]): JsonFormat {
   // In newline-delimited JSON, `value` is documented as base64. But a plain word such as `true` is valid
   // base64 too, and would be decoded to garbage. So refuse the file if its values look like plain words.
   const recordWithPlainWord =
-    isAllBase64 && !hasFields('text', 'json', 'contentType')
+    isAllBase64 && !sampleHasAnyField('text', 'json', 'contentType')
       ? recordsWithValue.find(looksLikePlainText)
       : undefined
   if (

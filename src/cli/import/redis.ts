@@ -7,9 +7,17 @@ import { getCACertificates } from 'node:tls'
 import { type ChainableCommander, Redis } from 'ioredis'
 
 import { maxValueBytes } from '../../store/model/bounds.ts'
-import { type Clock, expiringAt, keyLocation, type Losses, type Row, rowError, type Source } from './rows.ts'
+import {
+  type ClusterClock,
+  expiringAt,
+  type ImportLosses,
+  type ImportRow,
+  type ImportSource,
+  keyLocation,
+  rowError,
+} from './rows.ts'
 
-const scanCount = 1000
+const keysPerScan = 1000
 
 /** The maximum size of values in one round trip, unless a single value is larger. */
 const maxGroupBytes = 4 * 1024 * 1024
@@ -21,12 +29,12 @@ const maxGroupBytes = 4 * 1024 * 1024
 export async function redisSource(
   address: string,
   timeoutMs: number,
-  losses: Losses,
-  now: Clock,
-): Promise<Source> {
-  const { database, ...target } = parseUrl(address)
+  losses: ImportLosses,
+  now: ClusterClock,
+): Promise<ImportSource> {
+  const { database, ...connectionOptions } = parseUrl(address)
   const redis = new Redis({
-    ...target,
+    ...connectionOptions,
     protocol: 2,
     lazyConnect: true,
     enableReadyCheck: false,
@@ -46,10 +54,13 @@ export async function redisSource(
     const error = firstError ?? cause
     if (!(error instanceof Error)) return error
     const detail = error.message || String(Reflect.get(error, 'code'))
-    const advice = adviceFor(detail, { isTls: 'tls' in target })
-    return new Error(`Cannot read Redis at ${target.host}:${target.port}: ${detail}${advice}`, { cause })
+    const advice = adviceFor(detail, { isTls: 'tls' in connectionOptions })
+    return new Error(
+      `Cannot read Redis at ${connectionOptions.host}:${connectionOptions.port}: ${detail}${advice}`,
+      { cause },
+    )
   }
-  async function* rows(): AsyncGenerator<readonly Row[]> {
+  async function* rows(): AsyncGenerator<readonly ImportRow[]> {
     try {
       yield* scanRows(redis, losses, now)
     } catch (error) {
@@ -64,8 +75,8 @@ export async function redisSource(
     // when SELECT fails.
     if (database !== undefined && database !== 0) await redis.select(database)
     const estimatedKeys = await redis.dbsize()
-    losses.warnings.push(...(await warningsOf(redis, database)))
-    return { format: 'redis', estimate: estimatedKeys, rows: rows() }
+    losses.warnings.push(...(await warningsOfUnseenKeys(redis, database)))
+    return { format: 'redis', estimatedRowCount: estimatedKeys, rows: rows() }
   } catch (error) {
     throw explainFailure(error)
   }
@@ -120,7 +131,7 @@ function tlsOptions(host: string): TlsOptions {
  * Returns warnings about keys that the import does not see: those in other databases, or on other nodes of a
  * Redis Cluster.
  */
-async function warningsOf(redis: Redis, database: number | undefined): Promise<readonly string[]> {
+async function warningsOfUnseenKeys(redis: Redis, database: number | undefined): Promise<readonly string[]> {
   const info = await redis.info().catch((error: Error) => {
     if (error.name === 'ReplyError') return undefined
     throw error
@@ -131,34 +142,41 @@ async function warningsOf(redis: Redis, database: number | undefined): Promise<r
     return ['This server is one node of a Redis Cluster: run the import for each primary.']
   if (database !== undefined) return []
   return [...info.matchAll(/^db([1-9]\d*):keys=(\d+)/gm)].map(
-    ([, number, keys]) =>
-      `Database ${number} (keys: ${keys}) is not imported: add /${number} to the URL to import it.`,
+    ([, databaseNumber, keys]) =>
+      `Database ${databaseNumber} (keys: ${keys}) is not imported: add /${databaseNumber} to the URL to import it.`,
   )
 }
 
-async function* scanRows(redis: Redis, losses: Losses, now: Clock): AsyncGenerator<readonly Row[]> {
+async function* scanRows(
+  redis: Redis,
+  losses: ImportLosses,
+  now: ClusterClock,
+): AsyncGenerator<readonly ImportRow[]> {
   let cursor = '0'
   do {
-    const [next, names] = await redis.scanBuffer(cursor, 'COUNT', scanCount)
-    cursor = next.toString()
-    const sizes = await pipelined(redis, names, (pipeline, name) => pipeline.strlen(name))
-    const nonStringKeys = names.filter((_, at) => sizes[at] === undefined)
-    await countTypes(redis, nonStringKeys, losses)
+    const [nextCursor, rawKeys] = await redis.scanBuffer(cursor, 'COUNT', keysPerScan)
+    cursor = nextCursor.toString()
+    const valueSizes = await runPipeline(redis, rawKeys, (pipeline, rawKey) => pipeline.strlen(rawKey))
+    const nonStringKeys = rawKeys.filter((_, index) => valueSizes[index] === undefined)
+    await countSkippedByType(redis, nonStringKeys, losses)
     let group: string[] = []
-    let bytes = 0
-    for (const [at, name] of names.entries()) {
-      const key = sizes[at] === undefined ? undefined : losses.decodeKey(name)
+    let groupBytes = 0
+    for (const [index, rawKey] of rawKeys.entries()) {
+      const key = valueSizes[index] === undefined ? undefined : losses.decodeKey(rawKey)
       if (key === undefined) continue
-      const size = Number(sizes[at])
-      if (size > maxValueBytes)
-        throw rowError(keyLocation(key), `has ${size} bytes, and a value must have at most ${maxValueBytes}`)
-      if (bytes + size > maxGroupBytes) {
+      const valueBytes = Number(valueSizes[index])
+      if (valueBytes > maxValueBytes)
+        throw rowError(
+          keyLocation(key),
+          `has ${valueBytes} bytes, and a value must have at most ${maxValueBytes}`,
+        )
+      if (groupBytes + valueBytes > maxGroupBytes) {
         yield await readStrings(redis, group, losses, now())
         group = []
-        bytes = 0
+        groupBytes = 0
       }
       group.push(key)
-      bytes += size
+      groupBytes += valueBytes
     }
     yield await readStrings(redis, group, losses, now())
   } while (cursor !== '0')
@@ -167,15 +185,15 @@ async function* scanRows(redis: Redis, losses: Losses, now: Clock): AsyncGenerat
 async function readStrings(
   redis: Redis,
   keys: readonly string[],
-  losses: Losses,
+  losses: ImportLosses,
   now: number,
-): Promise<readonly Row[]> {
-  const replies = await pipelined(redis, keys, (pipeline, key) => pipeline.getBuffer(key).pttl(key))
-  const keysWithChangedType = keys.filter((_, at) => replies[2 * at] === undefined)
-  await countTypes(redis, keysWithChangedType, losses)
-  return keys.flatMap((key, at) => {
-    const value = replies[2 * at]
-    const ttlMs = Number(replies[2 * at + 1])
+): Promise<readonly ImportRow[]> {
+  const replies = await runPipeline(redis, keys, (pipeline, key) => pipeline.getBuffer(key).pttl(key))
+  const keysWithChangedType = keys.filter((_, index) => replies[2 * index] === undefined)
+  await countSkippedByType(redis, keysWithChangedType, losses)
+  return keys.flatMap((key, index) => {
+    const value = replies[2 * index]
+    const ttlMs = Number(replies[2 * index + 1])
     // The key may have expired or been deleted since the scan.
     if (!(value instanceof Uint8Array) || ttlMs === -2) return []
     const expiry = ttlMs === -1 ? { ttl: 'none' } : expiringAt(now + ttlMs)
@@ -183,9 +201,13 @@ async function readStrings(
   })
 }
 
-async function countTypes(redis: Redis, keys: readonly (Buffer | string)[], losses: Losses): Promise<void> {
-  for (const type of await pipelined(redis, keys, (pipeline, key) => pipeline.type(key))) {
-    if (type !== 'none') losses.skip(String(type))
+async function countSkippedByType(
+  redis: Redis,
+  keys: readonly (Buffer | string)[],
+  losses: ImportLosses,
+): Promise<void> {
+  for (const type of await runPipeline(redis, keys, (pipeline, key) => pipeline.type(key))) {
+    if (type !== 'none') losses.countSkippedKey(String(type))
   }
 }
 
@@ -193,13 +215,13 @@ async function countTypes(redis: Redis, keys: readonly (Buffer | string)[], loss
  * Sends the commands for all keys in one round trip, and returns their replies. A reply is undefined if Redis
  * has refused the command because the key's value is not a string.
  */
-async function pipelined<Key>(
+async function runPipeline<Key>(
   redis: Redis,
   keys: readonly Key[],
-  add: (pipeline: ChainableCommander, key: Key) => void,
+  addCommands: (pipeline: ChainableCommander, key: Key) => void,
 ): Promise<readonly unknown[]> {
   const pipeline = redis.pipeline()
-  for (const key of keys) add(pipeline, key)
+  for (const key of keys) addCommands(pipeline, key)
   return ((await pipeline.exec()) ?? []).map(([error, reply]) => {
     if (error === null) return reply
     if (error.message.startsWith('WRONGTYPE')) return undefined

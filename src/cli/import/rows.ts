@@ -26,14 +26,14 @@ export const textType = 'text/plain; charset=utf-8'
 type Expiry = { readonly ttl?: string; readonly expires?: string }
 
 /** The fields of a `set` operation. */
-export type NewKey = Expiry & {
+export type KeyToSet = Expiry & {
   readonly key: string
   readonly value: Uint8Array
   readonly contentType?: string
 }
 
-export type Row = {
-  readonly entry: NewKey
+export type ImportRow = {
+  readonly entry: KeyToSet
   /** Where the row is in the source, for messages: `line 7`, `line 1, item 7` or `key "a"`. */
   readonly location: string
   /** The store in the source, if the source has named stores. */
@@ -46,18 +46,18 @@ export type Row = {
 }
 
 /** Returns the cluster time, in milliseconds since the epoch. TTLs are counted from this time. */
-export type Clock = () => number
+export type ClusterClock = () => number
 
 /** One pass over a source. Rows come in groups of bounded size, because one `await` per row would be slow. */
-export type Source = {
+export type ImportSource = {
   readonly format: Format
-  readonly rows: AsyncIterable<readonly Row[]>
+  readonly rows: AsyncIterable<readonly ImportRow[]>
   /** The approximate number of rows, if the source knows it. */
-  readonly estimate?: number
+  readonly estimatedRowCount?: number
 }
 
 /** Counts the keys and attributes that one pass over a source could not import. */
-export class Losses {
+export class ImportLosses {
   /** The number of keys that are not imported, by their Redis type or the reason `binary key`. */
   readonly skipped: Record<string, number> = {}
   /** The number of keys that are imported without one of their attributes, by the attribute's name. */
@@ -70,11 +70,11 @@ export class Losses {
     return this.#firstBinaryKey
   }
 
-  skip(reason: string): void {
+  countSkippedKey(reason: string): void {
     this.skipped[reason] = (this.skipped[reason] ?? 0) + 1
   }
 
-  drop(attribute: 'lease' | 'flags' | 'metadata'): void {
+  countDroppedAttribute(attribute: 'lease' | 'flags' | 'metadata'): void {
     this.dropped[attribute] = (this.dropped[attribute] ?? 0) + 1
   }
 
@@ -84,7 +84,7 @@ export class Losses {
    */
   decodeKey(bytes: Buffer): string | undefined {
     if (isUtf8(bytes)) return bytes.toString()
-    this.skip('binary key')
+    this.countSkippedKey('binary key')
     this.#firstBinaryKey ??= bytes.toString('hex', 0, 64)
     return undefined
   }
@@ -111,9 +111,9 @@ export function encodingError(location: string): Error {
  */
 const maxTimestamp = Date.UTC(10_000, 0, 1) - 1
 
-/** Returns the expiry for a time in milliseconds since the epoch, capped at `latest`. */
-export function expiringAt(time: number, latest = maxTimestamp): Expiry {
-  return { expires: new Date(Math.min(time, latest)).toISOString() }
+/** Returns the expiry for a time in milliseconds since the epoch, capped at `latestTime`. */
+export function expiringAt(time: number, latestTime = maxTimestamp): Expiry {
+  return { expires: new Date(Math.min(time, latestTime)).toISOString() }
 }
 
 /**
@@ -146,12 +146,13 @@ export function parseExpiry(
  * does not exist.
  */
 function parseTimestamp(text: string): number | undefined {
-  const parts = /^((?:\d{4}|\+\d{6})-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(?:Z|([+-]\d\d):?(\d\d))$/.exec(
-    text,
+  const timestampMatch =
+    /^((?:\d{4}|\+\d{6})-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(?:Z|([+-]\d\d):?(\d\d))$/.exec(text)
+  if (timestampMatch === null) return undefined
+  const [, day = '', time, offsetHours, offsetMinutes] = timestampMatch
+  const epochMs = Date.parse(
+    `${day}T${time}${offsetHours === undefined ? 'Z' : `${offsetHours}:${offsetMinutes}`}`,
   )
-  if (parts === null) return undefined
-  const [, day = '', time, hours, minutes] = parts
-  const epochMs = Date.parse(`${day}T${time}${hours === undefined ? 'Z' : `${hours}:${minutes}`}`)
   if (Number.isNaN(epochMs)) return undefined
   // Check the day, because `Date` reads a day that does not exist, such as 30 February, as a day of the next
   // month.

@@ -8,7 +8,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { hasCode } from '../../store/disk/disk.ts'
 import type { Input } from '../input.ts'
 import { printable } from '../terminal-text.ts'
-import { keyLocation, type Losses, type Row, rowError } from './rows.ts'
+import { type ImportLosses, type ImportRow, keyLocation, rowError } from './rows.ts'
 
 type SpinOptions = {
   /** Read only this store. */
@@ -32,8 +32,8 @@ function usesWal(head: Buffer): boolean {
 export async function* spinRows(
   { path, stats, head, chunks }: Input & { readonly head: Buffer; readonly chunks: AsyncIterable<Buffer> },
   options: SpinOptions,
-  losses: Losses,
-): AsyncGenerator<readonly Row[]> {
+  losses: ImportLosses,
+): AsyncGenerator<readonly ImportRow[]> {
   // Read the database in place if possible, and otherwise from a temporary copy. A pipe must be copied,
   // because SQLite needs a regular file. A database with a write-ahead log in a read-only directory must be
   // copied too, because SQLite creates files next to it even to read it.
@@ -64,7 +64,11 @@ function isWritable(directory: string): Promise<boolean> {
   )
 }
 
-function* readDatabase(path: string, options: SpinOptions, losses: Losses): Generator<readonly Row[]> {
+function* readDatabase(
+  path: string,
+  options: SpinOptions,
+  losses: ImportLosses,
+): Generator<readonly ImportRow[]> {
   let database: DatabaseSync | undefined
   try {
     database = new DatabaseSync(path, { readOnly: true, timeout: 5000 })
@@ -88,32 +92,37 @@ function* readDatabase(path: string, options: SpinOptions, losses: Losses): Gene
 }
 
 function selectStores(database: DatabaseSync, { fromStore, store }: SpinOptions): readonly string[] {
-  const names = database
+  const storeNames = database
     .prepare('SELECT DISTINCT store FROM spin_key_value ORDER BY store')
     .all()
     .map((row) => String(row['store']))
-  const storeList = names.map(printable).join(', ') || 'none'
+  const storeList = storeNames.map(printable).join(', ') || 'none'
   if (fromStore !== undefined) {
-    if (names.includes(fromStore)) return [fromStore]
+    if (storeNames.includes(fromStore)) return [fromStore]
     throw new Error(`--from-store must name a store of the database, which has: ${storeList}.`)
   }
-  if (store === undefined || names.length <= 1) return names
+  if (store === undefined || storeNames.length <= 1) return storeNames
   throw new Error(
     `The database has several stores (${storeList}): choose one with --from-store, or omit --store to keep their names.`,
   )
 }
 
-function* readStore(database: DatabaseSync, store: string, losses: Losses): Generator<readonly Row[]> {
+function* readStore(
+  database: DatabaseSync,
+  store: string,
+  losses: ImportLosses,
+): Generator<readonly ImportRow[]> {
   // Read the columns as BLOBs, because text would be truncated at a null character.
   const query = database.prepare(
     'SELECT CAST(key AS BLOB) AS name, CAST(value AS BLOB) AS value FROM spin_key_value WHERE store = ? ORDER BY key',
   )
-  let rows: Row[] = []
-  let bytes = 0
+  let rows: ImportRow[] = []
+  let groupBytes = 0
   const possibleCounters = { count: 0, first: '' }
-  for (const { name, value } of query.iterate(store)) {
-    if (!(name instanceof Uint8Array)) throw rowError(`a row of the store ${printable(store)}`, 'has no key')
-    const key = losses.decodeKey(Buffer.from(name))
+  for (const { name: keyBytes, value } of query.iterate(store)) {
+    if (!(keyBytes instanceof Uint8Array))
+      throw rowError(`a row of the store ${printable(store)}`, 'has no key')
+    const key = losses.decodeKey(Buffer.from(keyBytes))
     if (key === undefined) continue
     if (!(value instanceof Uint8Array)) throw rowError(keyLocation(key), 'has no value')
     if (mayBeCounter(value)) {
@@ -121,11 +130,11 @@ function* readStore(database: DatabaseSync, store: string, losses: Losses): Gene
       possibleCounters.count += 1
     }
     rows.push({ store, location: keyLocation(key), entry: { key, value, ttl: 'none' } })
-    bytes += name.length + value.length
-    if (rows.length < maxGroupRows && bytes < maxGroupBytes) continue
+    groupBytes += keyBytes.length + value.length
+    if (rows.length < maxGroupRows && groupBytes < maxGroupBytes) continue
     yield rows
     rows = []
-    bytes = 0
+    groupBytes = 0
   }
   if (possibleCounters.count > 0)
     losses.warnings.push(

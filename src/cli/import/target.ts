@@ -15,13 +15,19 @@ import { defaultContentType, msgpackType } from '../../protocol/rest.ts'
 import type { Me } from '../../protocol/tokens.ts'
 import { pack } from '../../sdk/transport/codec.ts'
 import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
-import { clusterTimeOf, list, number, optional, string } from '../../sdk/transport/responses.ts'
+import {
+  clusterTimeOf,
+  readInteger,
+  readObjectList,
+  readOptional,
+  readString,
+} from '../../sdk/transport/responses.ts'
 import { isMediaType, storedContentType } from '../../service/input/media-type.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import { isName } from '../../store/model/names.ts'
 import { isContentType } from '../../store/model/operations.ts'
 import type { ApiClient, Body } from '../client/api-requests.ts'
-import type { Clock, Row } from './rows.ts'
+import type { ClusterClock, ImportRow } from './rows.ts'
 
 export type TargetOptions = {
   readonly store?: string | undefined
@@ -34,7 +40,11 @@ export type TargetOptions = {
  * the import, and `growth` is what the rows so far add. The value sizes of those rows are kept by key,
  * because a later row may replace the same key.
  */
-type QuotaForecast = { readonly usage: QuotaUsage; readonly sizes: Map<string, number>; growth: Growth }
+type QuotaForecast = {
+  readonly usage: QuotaUsage
+  readonly valueSizeByKey: Map<string, number>
+  growth: Growth
+}
 
 /**
  * A quota forecast remembers at most this many keys. Beyond that, a key that occurs twice is counted twice.
@@ -45,9 +55,9 @@ const maxRememberedKeys = 100_000
  * The most keys whose existence one batch request checks. This many keys fit into a request body even if each
  * has the maximum length.
  */
-const keysPerRequest = 200
+const keysPerLookupRequest = 200
 
-export class Target {
+export class ImportTarget {
   readonly #api: ApiClient
   readonly #options: TargetOptions
   /** The limit on the size of a value, for each store that is known to exist. */
@@ -58,12 +68,12 @@ export class Target {
    * Whether this import has already written a key through the REST route for restores. That first write makes
    * an entry in the audit log. Later requests are marked as `continued`, so that they add no further entries.
    */
-  #hasSentRestoreRequest = false
+  #hasRestoredKey = false
   /**
    * The cached response of `/v1/me`, which describes the token, and the offset of the cluster's time from
    * `performance.now()`.
    */
-  #caller: { readonly me: Me; readonly aheadMs: number } | undefined
+  #tokenAndClock: { readonly me: Me; readonly aheadMs: number } | undefined
 
   constructor(api: ApiClient, options: TargetOptions) {
     this.#api = api
@@ -73,19 +83,19 @@ export class Target {
   /** The names of the stores that the rows so far belong to. */
   get stores(): readonly string[] {
     return this.#maxValueBytesByStore.size === 0
-      ? [this.#storeOf({})]
+      ? [this.#targetStoreOf({})]
       : [...this.#maxValueBytesByStore.keys()]
   }
 
-  async clock(): Promise<Clock> {
-    const { aheadMs } = await this.#fetchCaller()
+  async clusterClock(): Promise<ClusterClock> {
+    const { aheadMs } = await this.#fetchTokenAndClock()
     return () => Math.floor(aheadMs + performance.now())
   }
 
   /** Returns the rows that have not expired in cluster time. */
-  async withoutExpired(rows: readonly Row[]): Promise<readonly Row[]> {
+  async withoutExpired(rows: readonly ImportRow[]): Promise<readonly ImportRow[]> {
     await this.#openStores(rows)
-    const now = (await this.clock())()
+    const now = (await this.clusterClock())()
     return rows.filter(({ entry: { expires } }) => expires === undefined || Date.parse(expires) > now)
   }
 
@@ -93,27 +103,27 @@ export class Target {
    * Rejects with the error of the first row that the cluster would refuse. Pass each row of a source once, in
    * order.
    */
-  async check(rows: readonly Row[]): Promise<void> {
-    const { me } = await this.#fetchCaller()
+  async checkRows(rows: readonly ImportRow[]): Promise<void> {
+    const { me } = await this.#fetchTokenAndClock()
     for (const row of rows) this.#checkRow(row, me)
     await this.#checkKeyLengths(rows)
-    const rowsUnderQuota = rows.filter((row) => this.#quotaForecasts.has(this.#storeOf(row)))
+    const rowsUnderQuota = rows.filter((row) => this.#quotaForecasts.has(this.#targetStoreOf(row)))
     await this.#lookUpKeys(rowsUnderQuota, (row, exists) => this.#addToQuotaForecast(row, exists))
   }
 
-  async #fetchCaller(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
-    if (this.#caller === undefined) {
+  async #fetchTokenAndClock(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
+    if (this.#tokenAndClock === undefined) {
       const me = await this.#api.me()
-      this.#caller = { me, aheadMs: clusterTimeOf(me) - performance.now() }
+      this.#tokenAndClock = { me, aheadMs: clusterTimeOf(me) - performance.now() }
     }
-    return this.#caller
+    return this.#tokenAndClock
   }
 
   /**
    * Rejects if a key is too long for the cluster. The client does not know that limit, so it looks up each
    * key that is longer than all earlier keys. The cluster refuses the lookup of a key that is too long.
    */
-  async #checkKeyLengths(rows: readonly Row[]): Promise<void> {
+  async #checkKeyLengths(rows: readonly ImportRow[]): Promise<void> {
     const rowsWithLongerKeys = rows.filter(({ entry }) => {
       const previousLongestBytes = this.#longestKeyBytes
       this.#longestKeyBytes = Math.max(previousLongestBytes, Buffer.byteLength(entry.key))
@@ -122,17 +132,20 @@ export class Target {
     await this.#lookUpKeys(rowsWithLongerKeys, () => undefined)
   }
 
-  /** Looks up whether each row's key exists in its store, and calls `use` with the answer. */
-  async #lookUpKeys(rows: readonly Row[], use: (row: Row, exists: boolean) => void): Promise<void> {
-    for (let from = 0; from < rows.length; from += keysPerRequest) {
-      const requestRows = rows.slice(from, from + keysPerRequest)
+  /** Looks up whether each row's key exists in its store, and calls `onResult` with the answer. */
+  async #lookUpKeys(
+    rows: readonly ImportRow[],
+    onResult: (row: ImportRow, exists: boolean) => void,
+  ): Promise<void> {
+    for (let firstRowIndex = 0; firstRowIndex < rows.length; firstRowIndex += keysPerLookupRequest) {
+      const requestRows = rows.slice(firstRowIndex, firstRowIndex + keysPerLookupRequest)
       const results = await this.#sendBatch(
-        requestRows.map((row) => ({ op: 'exists', store: this.#storeOf(row), key: row.entry.key })),
+        requestRows.map((row) => ({ op: 'exists', store: this.#targetStoreOf(row), key: row.entry.key })),
       )
-      for (const [at, row] of requestRows.entries()) {
-        const exists = readResult(results[at] ?? {}, row)
+      for (const [index, row] of requestRows.entries()) {
+        const exists = existedOrErrorOf(results[index] ?? {}, row)
         if (exists instanceof TrivetError) throw exists
-        use(row, exists)
+        onResult(row, exists)
       }
     }
   }
@@ -142,20 +155,20 @@ export class Target {
    * already exists, the prediction assumes that its size stays the same. The old size is unknown, because a
    * batch request cannot fetch a size without the value.
    */
-  #addToQuotaForecast(row: Row, exists: boolean): void {
+  #addToQuotaForecast(row: ImportRow, exists: boolean): void {
     const { key, value } = row.entry
-    const forecast = this.#quotaForecasts.get(this.#storeOf(row))
-    const previousSize = forecast?.sizes.get(key) ?? (exists ? value.length : undefined)
-    if (forecast === undefined || (previousSize !== undefined && this.#options.ifAbsent)) return
-    const growth = growthOf(Buffer.byteLength(key), { before: previousSize, after: value.length })
-    const quota = exceededQuota(forecast.usage, forecast.growth, growth)
-    if (quota !== undefined) {
-      const detail = `The store would exceed its quota ${quota} of ${forecast.usage[quota]}: raise it, or delete keys`
+    const forecast = this.#quotaForecasts.get(this.#targetStoreOf(row))
+    const previousValueBytes = forecast?.valueSizeByKey.get(key) ?? (exists ? value.length : undefined)
+    if (forecast === undefined || (previousValueBytes !== undefined && this.#options.ifAbsent)) return
+    const growth = growthOf(Buffer.byteLength(key), { before: previousValueBytes, after: value.length })
+    const exceededQuotaName = exceededQuota(forecast.usage, forecast.growth, growth)
+    if (exceededQuotaName !== undefined) {
+      const detail = `The store would exceed its quota ${exceededQuotaName} of ${forecast.usage[exceededQuotaName]}: raise it, or delete keys`
       throw errorAtRow({ code: 'quota-exceeded', detail }, row)
     }
     forecast.growth = addGrowth(forecast.growth, growth)
-    if (forecast.sizes.size < maxRememberedKeys || forecast.sizes.has(key))
-      forecast.sizes.set(key, value.length)
+    if (forecast.valueSizeByKey.size < maxRememberedKeys || forecast.valueSizeByKey.has(key))
+      forecast.valueSizeByKey.set(key, value.length)
   }
 
   /**
@@ -171,13 +184,13 @@ export class Target {
       body: pack({ operations }),
       effect: 'none',
     })
-    return list(response, 'results')
+    return readObjectList(response, 'results')
   }
 
   /** Rejects if the store of a row does not exist, or the token cannot open it. */
-  async #openStores(rows: readonly Row[]): Promise<void> {
+  async #openStores(rows: readonly ImportRow[]): Promise<void> {
     for (const row of rows) {
-      const store = this.#storeOf(row)
+      const store = this.#targetStoreOf(row)
       if (!this.#maxValueBytesByStore.has(store))
         this.#maxValueBytesByStore.set(store, await this.#fetchStore(store))
     }
@@ -187,8 +200,8 @@ export class Target {
    * Writes rows that `withoutExpired` has returned, or only checks them in a dry run. Returns how many of
    * their keys existed.
    */
-  async send(rows: readonly Row[]): Promise<number> {
-    if (this.#options.dryRun) await this.check(rows)
+  async writeRows(rows: readonly ImportRow[]): Promise<number> {
+    if (this.#options.dryRun) await this.checkRows(rows)
     let existingCount = 0
     let pendingRows = rows
     let deadline = performance.now() + this.#api.timeoutMs
@@ -210,7 +223,7 @@ export class Target {
     return existingCount
   }
 
-  #storeOf({ store }: Pick<Row, 'store'>): string {
+  #targetStoreOf({ store }: Pick<ImportRow, 'store'>): string {
     return this.#options.store ?? store ?? 'default'
   }
 
@@ -225,17 +238,24 @@ export class Target {
       )
     try {
       const body = await this.#api.request({ method: 'GET', path: storePath(store), effect: 'none' })
-      const quotas = { ...optional(body, 'maxKeys', number), ...optional(body, 'maxBytes', number) }
+      const quotas = {
+        ...readOptional(body, 'maxKeys', readInteger),
+        ...readOptional(body, 'maxBytes', readInteger),
+      }
       // If the token may read only part of the store, the cluster does not report the store's usage. The
       // quota forecast then counts only the imported rows.
-      const counts = { ...noGrowth, ...optional(body, 'keys', number), ...optional(body, 'bytes', number) }
+      const counts = {
+        ...noGrowth,
+        ...readOptional(body, 'keys', readInteger),
+        ...readOptional(body, 'bytes', readInteger),
+      }
       if (Object.keys(quotas).length > 0)
         this.#quotaForecasts.set(store, {
           usage: { ...counts, ...quotas },
-          sizes: new Map(),
+          valueSizeByKey: new Map(),
           growth: noGrowth,
         })
-      return number(body, 'maxValueBytes')
+      return readInteger(body, 'maxValueBytes')
     } catch (error) {
       if (!(error instanceof TrivetError) || error.code !== 'no-such-store') throw error
       throw new TrivetError(error.code, `The store ${store} must exist: run "trivet store create ${store}"`)
@@ -246,10 +266,10 @@ export class Target {
    * Throws if the cluster would refuse to set this row. The client repeats the cluster's checks itself,
    * because it must find the error without writing anything.
    */
-  #checkRow(row: Row, { principal, grants }: Me): void {
+  #checkRow(row: ImportRow, { principal, grants }: Me): void {
     const { key, value, contentType, ttl = 'none' } = row.entry
-    const maxValueBytes = this.#maxValueBytesByStore.get(this.#storeOf(row)) ?? 0
-    const store = this.#storeOf(row)
+    const maxValueBytes = this.#maxValueBytesByStore.get(this.#targetStoreOf(row)) ?? 0
+    const store = this.#targetStoreOf(row)
     const mayWrite =
       principal.type === 'admin' ||
       grants.some(
@@ -276,19 +296,19 @@ export class Target {
    * Sends rows, and returns for each row its error, or whether its key existed. If the rows do not fit into
    * one request, the result covers only the first rows.
    */
-  async #sendRows(rows: readonly Row[]): Promise<readonly (boolean | TrivetError)[]> {
+  async #sendRows(rows: readonly ImportRow[]): Promise<readonly (boolean | TrivetError)[]> {
     const { dryRun, ifAbsent } = this.#options
     const firstRestoreIndex = dryRun ? -1 : rows.findIndex(needsRestoreRequest)
     if (firstRestoreIndex > 0) return this.#sendRows(rows.slice(0, firstRestoreIndex))
     if (firstRestoreIndex === 0) return Promise.all(rows.slice(0, 1).map((row) => this.#restoreRow(row)))
     const operations = rows.map((row) =>
       dryRun
-        ? { op: 'exists', store: this.#storeOf(row), key: row.entry.key }
-        : { op: 'set', store: this.#storeOf(row), ...row.entry, ...(ifAbsent && { ifAbsent }) },
+        ? { op: 'exists', store: this.#targetStoreOf(row), key: row.entry.key }
+        : { op: 'set', store: this.#targetStoreOf(row), ...row.entry, ...(ifAbsent && { ifAbsent }) },
     )
     try {
       const results = await this.#sendBatch(operations)
-      return rows.map((row, at) => readResult(results[at] ?? {}, row))
+      return rows.map((row, index) => existedOrErrorOf(results[index] ?? {}, row))
     } catch (error) {
       // The client does not know the cluster's size limit for a request. So if a request is too large, it
       // sends only the first half of the rows. A single row that is still too large is sent with PUT, whose
@@ -300,23 +320,23 @@ export class Target {
   }
 
   /** Sets one key through the route of a partial restore, which accepts any content type. */
-  async #restoreRow(row: Row): Promise<boolean | TrivetError> {
+  async #restoreRow(row: ImportRow): Promise<boolean | TrivetError> {
     const { key, value, contentType, expires } = row.entry
     const query = {
       prefix: key,
       ifAbsent: this.#options.ifAbsent && 'true',
-      continued: String(this.#hasSentRestoreRequest),
+      continued: String(this.#hasRestoredKey),
     }
     try {
       const response = await this.#api.request({
         method: 'POST',
-        path: `${storePath(this.#storeOf(row))}/restore${queryString(query)}`,
+        path: `${storePath(this.#targetStoreOf(row))}/restore${queryString(query)}`,
         headers: { 'Content-Type': msgpackType },
         body: pack({ keys: [{ key, value, contentType, ...(expires && { expires }) }] }),
         effect: 'none',
       })
-      const [{ action, reason } = {}] = list(response, 'keys')
-      this.#hasSentRestoreRequest ||= action === 'create' || action === 'overwrite'
+      const [{ action, reason } = {}] = readObjectList(response, 'keys')
+      this.#hasRestoredKey ||= action === 'create' || action === 'overwrite'
       if (action !== 'skip') return action !== 'create'
       if (reason === 'exists' || reason === 'expired') return reason === 'exists'
       const code = reason === 'quota-exceeded' || reason === 'value-too-large' ? reason : 'condition-failed'
@@ -328,10 +348,10 @@ export class Target {
   }
 
   /** Sets one key with a PUT request, whose body is only the value. */
-  async #putRow(row: Row): Promise<boolean | TrivetError> {
+  async #putRow(row: ImportRow): Promise<boolean | TrivetError> {
     const { key, value, contentType = defaultContentType, ttl, expires } = row.entry
     try {
-      const path = keyPath(this.#storeOf(row), key)
+      const path = keyPath(this.#targetStoreOf(row), key)
       if (path === undefined)
         throw new TrivetError(
           'request-too-large',
@@ -357,14 +377,14 @@ export class Target {
  * its content type. That happens if an embedded node has stored a content type that is not a valid media
  * type, and the key was then exported.
  */
-function needsRestoreRequest({ isExported, entry: { contentType, ttl = 'none' } }: Row): boolean {
+function needsRestoreRequest({ isExported, entry: { contentType, ttl = 'none' } }: ImportRow): boolean {
   if (isExported !== true || contentType === undefined || ttl !== 'none') return false
   return !isMediaType(contentType) && isContentType(contentType)
 }
 
-function readResult(result: Body, row: Row): boolean | TrivetError {
+function existedOrErrorOf(result: Body, row: ImportRow): boolean | TrivetError {
   if (Number(result['status']) < 300) return result['exists'] === true || result['created'] === false
-  const code = string(result, 'code')
+  const code = readString(result, 'code')
   if (code === 'condition-failed') return true
   return errorAtRow(
     { code: isErrorCode(code) ? code : 'internal', detail: String(result['detail'] ?? code) },
@@ -372,6 +392,9 @@ function readResult(result: Body, row: Row): boolean | TrivetError {
   )
 }
 
-function errorAtRow({ code, detail }: Pick<TrivetError, 'code' | 'detail'>, { location }: Row): TrivetError {
+function errorAtRow(
+  { code, detail }: Pick<TrivetError, 'code' | 'detail'>,
+  { location }: ImportRow,
+): TrivetError {
   return new TrivetError(code, `${location}: ${detail}`)
 }

@@ -87,10 +87,10 @@ export function addRunCommand(program: Command, setExitStatus: (status: number) 
         "whoever writes them could run code. No such list is complete, and it does not cover the command's own settings.",
     )
     .addHelpText('after', helpExample('run --prefix config/shop/ --restart -- node server.js'))
-    .action(async (words: readonly string[], flags: Flags, command: Command) => {
+    .action(async (commandWords: readonly string[], flags: Flags, command: Command) => {
       if (!flags.restart && flags.signal === undefined)
         warnOfIgnoredFlags(command, ['debounce', 'jitter'], '--restart or --signal is missing')
-      setExitStatus(await run(words, { ...flags, prefix: onePrefix(command) }))
+      setExitStatus(await run(commandWords, { ...flags, prefix: onePrefix(command) }))
     })
 }
 
@@ -110,7 +110,7 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
   if (!reactsToChanges) await client.close()
   if (mirror === undefined || supervisor.stopRequest.aborted) return supervisor.exitStatusIfStopped
 
-  const readVariables = variableReader(mirror, flags)
+  const readVariables = createVariableReader(mirror, flags)
   let { values, refusals } = readVariables()
   if (refusals.length > 0) throw new Error(`The command was not started: ${refusalsText(refusals)}.`)
   let restartController = new AbortController()
@@ -139,9 +139,9 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
       if (changes.some(isNewContent)) onChange()
     })
 
-  const { TRIVET_TOKEN: _, ...inherited } = process.env
+  const { TRIVET_TOKEN: _, ...inheritedEnvironment } = process.env
   for (;;) {
-    const env = { ...inherited, ...Object.fromEntries(values) }
+    const env = { ...inheritedEnvironment, ...Object.fromEntries(values) }
     const { status, isInterrupted, fatalChangeSignal } = await supervisor.run({
       env,
       terminationRequest: restartController.signal,
@@ -167,21 +167,24 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
  * Returns a function that computes the current variables. That function warns once about each skipped key and
  * each null value, and warns if the prefix has no keys.
  */
-function variableReader(mirror: Mirror<Entry>, flags: Flags): () => Pick<Variables, 'values' | 'refusals'> {
+function createVariableReader(
+  mirror: Mirror<Entry>,
+  flags: Flags,
+): () => Pick<Variables, 'values' | 'refusals'> {
   const { store, prefix, allow = [], require: required = [] } = flags
   let reportedKeys = new Set<string>()
   return () => {
-    const { values, skipped, nulls, refusals } = variablesOf(mirror, allow)
-    const newSkippedKeys = skipped.filter((key) => !reportedKeys.has(key))
-    const newNullKeys = nulls.filter((key) => !reportedKeys.has(key))
-    reportedKeys = new Set([...skipped, ...nulls])
+    const { values, skippedKeys, nullKeys, refusals } = variablesOf(mirror, allow)
+    const newSkippedKeys = skippedKeys.filter((key) => !reportedKeys.has(key))
+    const newNullKeys = nullKeys.filter((key) => !reportedKeys.has(key))
+    reportedKeys = new Set([...skippedKeys, ...nullKeys])
     if (newSkippedKeys.length > 0)
       warn(
         `Skipping ${keyList(newSkippedKeys)}, because the name of a variable must be letters, digits and _, with no digit first.`,
       )
     if (newNullKeys.length > 0)
       warn(`The command gets the text "null" for ${keyList(newNullKeys)}: for an empty variable, store "".`)
-    if (values.size + skipped.length + refusals.length === 0)
+    if (values.size + skippedKeys.length + refusals.length === 0)
       warn(`No key of ${store} has the prefix ${JSON.stringify(prefix)}.`)
     const missingNames = required.filter((name) => mirror.get(name) === undefined)
     return {
@@ -206,9 +209,9 @@ function reportMirrorError(error: unknown): void {
   )
 }
 
-function collectVariableName(name: string, before: readonly string[] | undefined): readonly string[] {
+function collectVariableName(name: string, earlierNames: readonly string[] | undefined): readonly string[] {
   if (!isVariableName(name)) throw new InvalidArgumentError('Must be the whole name of one variable.')
-  return collectRepeatedFlag(name, before)
+  return collectRepeatedFlag(name, earlierNames)
 }
 
 function parseSignalName(text: string): NodeJS.Signals {

@@ -1,7 +1,7 @@
 // Decides when `trivet run` reacts to changes: after a burst of changes has ended, and after a random delay,
 // so that instances do not all react at once.
 
-export type Pacing = {
+export type DebounceOptions = {
   /** How long the keys must stay unchanged before the reaction, in milliseconds. 0 means no wait. */
   readonly debounceMs: number
   /** The longest random delay after the debounce, in milliseconds. */
@@ -18,7 +18,7 @@ const maxDebouncePeriods = 10
  * Returns a function to call at each change. It calls `react` once for all changes that arrive during the
  * debounce and the random delay.
  */
-export function debounceWithJitter(react: () => void, { debounceMs, jitterMs }: Pacing): () => void {
+export function debounceWithJitter(react: () => void, { debounceMs, jitterMs }: DebounceOptions): () => void {
   if (debounceMs === 0 && jitterMs === 0) return react
   let state: 'idle' | 'debouncing' | 'spreading' = 'idle'
   let debounceTimer: NodeJS.Timeout | undefined

@@ -52,9 +52,9 @@ type StoredEntry = Pick<Entry, 'key' | 'contentType'> & { readonly value: Uint8A
 export type Variables = {
   readonly values: ReadonlyMap<string, string>
   /** The keys that were skipped because their names are not valid variable names. */
-  readonly skipped: readonly string[]
+  readonly skippedKeys: readonly string[]
   /** The keys whose JSON is null. Their variables are the text `null`. */
-  readonly nulls: readonly string[]
+  readonly nullKeys: readonly string[]
   /** Why the command must not start with these keys, as one clause for each cause. */
   readonly refusals: readonly string[]
 }
@@ -76,37 +76,38 @@ export function refusalsText(refusals: readonly string[]): string {
 
 /**
  * Converts entries to environment variables. `entries` are pairs of a key without its prefix and its entry.
- * `allowed` has the risky names that the user permits.
+ * `allowedRiskyNames` has the risky names that the user permits.
  */
 export function variablesOf(
   entries: Iterable<readonly [string, StoredEntry]>,
-  allowed: readonly string[],
+  allowedRiskyNames: readonly string[],
 ): Variables {
   const values = new Map<string, string>()
-  const skipped: string[] = []
+  const skippedKeys: string[] = []
   const refusals: string[] = []
-  const nulls: string[] = []
+  const nullKeys: string[] = []
   let totalBytes = 0
   for (const [name, entry] of entries) {
     if (!isVariableName(name)) {
-      if (!isLockKey(entry.key)) skipped.push(entry.key)
+      if (!isLockKey(entry.key)) skippedKeys.push(entry.key)
       continue
     }
     const text = variableText(entry)
-    const bytes = name.length + Buffer.byteLength(text ?? '') + 2
-    const refuse = (why: string) => refusals.push(`${printable(entry.key)} ${why}`)
-    if (isRiskyName(name) && !allowed.includes(name))
+    const variableBytes = name.length + Buffer.byteLength(text ?? '') + 2
+    const refuse = (problem: string) => refusals.push(`${printable(entry.key)} ${problem}`)
+    if (isRiskyName(name) && !allowedRiskyNames.includes(name))
       refuse(`could run code or divert connections, so delete it or pass --allow ${name}`)
     else if (text === undefined) refuse('must be UTF-8 without a null byte')
-    else if (bytes > maxVariableBytes) refuse(`exceeds the ${bytesText(maxVariableBytes)} of one variable`)
+    else if (variableBytes > maxVariableBytes)
+      refuse(`exceeds the ${bytesText(maxVariableBytes)} of one variable`)
     else {
       values.set(name, text)
-      if (isJson(entry) && textOf(entry).trim() === 'null') nulls.push(entry.key)
-      totalBytes += bytes + pointerBytes
+      if (isJson(entry) && textOf(entry).trim() === 'null') nullKeys.push(entry.key)
+      totalBytes += variableBytes + pointerBytes
     }
   }
   if (totalBytes > maxTotalBytes) refusals.push(`the variables together exceed ${bytesText(maxTotalBytes)}`)
-  return { values, skipped, nulls, refusals }
+  return { values, skippedKeys: skippedKeys, nullKeys: nullKeys, refusals }
 }
 
 function isJson({ contentType }: StoredEntry): boolean {

@@ -78,12 +78,12 @@ export async function backup(file: string, options: BackupOptions, progress: Pro
     verb: 'saved',
     progress,
   })
-  const content = { revision: header.revision, ...counts }
+  const backupTotals = { revision: header.revision, ...counts }
   await output.commit()
   progress.end()
-  const summary = `${keysText(content.keys)} as of revision ${content.revision}, digest ${content.digest}`
-  if (isStdout(file)) progress.note(options.json ? JSON.stringify(content) : summary)
-  else print(options, content, summary)
+  const summary = `${keysText(backupTotals.keys)} as of revision ${backupTotals.revision}, digest ${backupTotals.digest}`
+  if (isStdout(file)) progress.note(options.json ? JSON.stringify(backupTotals) : summary)
+  else print(options, backupTotals, summary)
 }
 
 /** Restores a whole backup, and prints its summary. */
@@ -113,11 +113,13 @@ export async function restore(
     keyCount = await keyCountInHeader(readFromStart())
     body = await upload(readFromStart)
   } else {
-    const content = await verifyBackup(input.read(), { verb: 'checked', progress })
-    keyCount = content.keys
+    const backupTotals = await verifyBackup(input.read(), { verb: 'checked', progress })
+    keyCount = backupTotals.keys
     body = await upload(input.read)
-    if (body['digest'] !== content.digest)
-      throw new Error(`The cluster reports the digest ${body['digest']}, but the file has ${content.digest}.`)
+    if (body['digest'] !== backupTotals.digest)
+      throw new Error(
+        `The cluster reports the digest ${body['digest']}, but the file has ${backupTotals.digest}.`,
+      )
   }
   progress.end()
   print(
@@ -154,21 +156,21 @@ function makePipeReplayable(pipe: AsyncIterable<Buffer>): () => AsyncIterable<Bu
   const iterator = pipe[Symbol.asyncIterator]()
   // The buffer has the promises of the chunks, not the chunks. An abandoned attempt may still be waiting for
   // the pipe's next chunk, and the next attempt must get that same chunk.
-  const chunks: Promise<IteratorResult<Buffer>>[] = []
+  const bufferedChunks: Promise<IteratorResult<Buffer>>[] = []
   let isReplayable = true
   let latestAttempt = 0
-  async function* read(attempt: number): AsyncGenerator<Buffer> {
-    let bytes = 0
-    for (let at = 0; attempt === latestAttempt; at++) {
-      if (bytes > maxReplayBytes && at === chunks.length) {
+  async function* readForAttempt(attempt: number): AsyncGenerator<Buffer> {
+    let yieldedBytes = 0
+    for (let chunkIndex = 0; attempt === latestAttempt; chunkIndex++) {
+      if (yieldedBytes > maxReplayBytes && chunkIndex === bufferedChunks.length) {
         isReplayable = false
-        chunks.length = 0
+        bufferedChunks.length = 0
       }
-      const nextChunk = chunks[at] ?? iterator.next()
-      if (isReplayable) chunks[at] = nextChunk
+      const nextChunk = bufferedChunks[chunkIndex] ?? iterator.next()
+      if (isReplayable) bufferedChunks[chunkIndex] = nextChunk
       const { done, value } = await nextChunk
       if (done === true) return
-      bytes += value.length
+      yieldedBytes += value.length
       yield value
     }
   }
@@ -176,13 +178,13 @@ function makePipeReplayable(pipe: AsyncIterable<Buffer>): () => AsyncIterable<Bu
     if (!isReplayable)
       throw new Error('The restore was interrupted, and a pipe cannot be read twice: run it again.')
     latestAttempt += 1
-    return read(latestAttempt)
+    return readForAttempt(latestAttempt)
   }
 }
 
 async function keyCountInHeader(chunks: AsyncIterable<Uint8Array>): Promise<number> {
-  for await (const part of decodeBackup(chunks))
-    if (part.type === 'header') return keyCountOf(decodeHeader(part.bytes))
+  for await (const frame of decodeBackup(chunks))
+    if (frame.type === 'header') return keyCountOf(decodeHeader(frame.bytes))
   throw corruptBackupError('it has no header')
 }
 
@@ -208,10 +210,10 @@ async function* withUploadProgress(
   { stats }: Input,
   progress: ProgressBar,
 ): AsyncGenerator<Uint8Array> {
-  let bytes = 0
+  let sentBytes = 0
   for await (const chunk of chunks) {
     yield chunk
-    bytes += chunk.length
-    progress.show(`sent ${bytesText(bytes)}`, stats && bytes / stats.size)
+    sentBytes += chunk.length
+    progress.show(`sent ${bytesText(sentBytes)}`, stats && sentBytes / stats.size)
   }
 }

@@ -54,16 +54,20 @@ export function addExportCommand(program: Command): void {
 }
 
 /** The part of the file that an interrupted export has already written. */
-type ExportProgress = { readonly count: number; readonly bytes: number; readonly lastKey: string | undefined }
+type ExportProgress = {
+  readonly keyCount: number
+  readonly writtenBytes: number
+  readonly lastKey: string | undefined
+}
 
-const nothingWritten: ExportProgress = { count: 0, bytes: 0, lastKey: undefined }
+const nothingWritten: ExportProgress = { keyCount: 0, writtenBytes: 0, lastKey: undefined }
 
 async function exportKeys(file: string, options: ExportOptions, connection: ClusterAccess): Promise<void> {
   const progress = createProgressBar()
   try {
     const earlierProgress =
       options.continue === true ? await progressOfPartialFile(partialPath(file)) : nothingWritten
-    await using output = await Output.open(file, earlierProgress.bytes)
+    await using output = await Output.open(file, earlierProgress.writtenBytes)
     const endLine = await copyLines({ connection, options, earlierProgress, progress }, (bytes) =>
       output.write(bytes),
     )
@@ -88,7 +92,7 @@ type EndLine = { readonly end: true; readonly revision: number; readonly count: 
 /** Streams the remaining keys to `write`, one line each, followed by the end line. */
 async function copyLines(
   { connection, options, earlierProgress, progress }: ExportJob,
-  write: (bytes: Uint8Array) => Promise<void>,
+  write: (writtenBytes: Uint8Array) => Promise<void>,
 ): Promise<EndLine> {
   const { end, store } = options
   const prefixes = disjointPrefixes(options.prefix)
@@ -101,11 +105,11 @@ async function copyLines(
   const path = `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
   const headers = { Accept: 'application/x-ndjson' }
   const response = await openStream(connection, { method: 'GET', path, headers, effect: 'none' })
-  let { count, bytes } = earlierProgress
+  let { keyCount, writtenBytes } = earlierProgress
   for await (const line of linesOf(chunksOf(response))) {
     const row = parseLine(line.bytes)
     if (row['end'] === true) {
-      const endLine: EndLine = { end: true, revision: Number(row['revision']), count }
+      const endLine: EndLine = { end: true, revision: Number(row['revision']), count: keyCount }
       await write(Buffer.from(`${JSON.stringify(endLine)}\n`))
       return endLine
     }
@@ -113,14 +117,14 @@ async function copyLines(
     // A continued export lists from the last key that the file already has. Skip that key, so that it is not
     // written twice.
     if (row['key'] === earlierProgress.lastKey) continue
-    if (!prefixes.some((one) => String(row['key']).startsWith(one))) continue
+    if (!prefixes.some((wantedPrefix) => String(row['key']).startsWith(wantedPrefix))) continue
     // Leave out the keys of leases. An export cannot contain the lease, so an import would make these keys
     // permanent.
     if (row['leased'] === true) continue
     await write(Buffer.concat([line.bytes, Buffer.from('\n')]))
-    count += 1
-    bytes += line.bytes.length + 1
-    progress.show(`${keysText(count)}, ${bytesText(bytes)}`, undefined)
+    keyCount += 1
+    writtenBytes += line.bytes.length + 1
+    progress.show(`${keysText(keyCount)}, ${bytesText(writtenBytes)}`, undefined)
   }
   throw new TrivetError(
     'deadline-exceeded',
@@ -142,18 +146,18 @@ function errorFromProblem(problem: unknown): TrivetError {
 }
 
 /** Counts the complete lines of an interrupted export. */
-async function progressOfPartialFile(partial: string): Promise<ExportProgress> {
-  const exists = await stat(partial).then(
+async function progressOfPartialFile(partialFilePath: string): Promise<ExportProgress> {
+  const exists = await stat(partialFilePath).then(
     () => true,
     () => false,
   )
-  if (!exists) throw new Error(`There is no ${partial} to resume: export without --continue.`)
+  if (!exists) throw new Error(`There is no ${partialFilePath} to resume: export without --continue.`)
   let progressSoFar = nothingWritten
-  for await (const line of linesOf(createReadStream(partial))) {
+  for await (const line of linesOf(createReadStream(partialFilePath))) {
     if (!line.isTerminated) break
     const { key } = parseLine(line.bytes)
     if (typeof key !== 'string') break
-    progressSoFar = { count: line.number, bytes: line.end, lastKey: key }
+    progressSoFar = { keyCount: line.lineNumber, writtenBytes: line.endOffset, lastKey: key }
   }
   return progressSoFar
 }

@@ -9,7 +9,7 @@ import { type KeyAction, lockSegment } from '../../protocol/undo.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 import { readBackup } from '../../sdk/undo/backup-reader.ts'
-import { addPage, noCounts, writtenKeyCountOf } from '../../sdk/undo/counts.ts'
+import { addPageToCounts, noCounts, writtenKeyCountOf } from '../../sdk/undo/counts.ts'
 import type { RestoreOptions, UndoCounts } from '../../sdk/undo/types.ts'
 import { print, withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
@@ -37,12 +37,12 @@ export type PartialRestoreFlags = ConnectionOptions &
   }
 
 export function restorePart(path: string, flags: PartialRestoreFlags, progress: ProgressBar): Promise<void> {
-  const { store: from, into = from, dryRun = false, ifAbsent, includeExpired } = flags
+  const { store: from, into: targetStore = from, dryRun = false, ifAbsent, includeExpired } = flags
   if (from.startsWith('app:'))
     throw new Error("An app's store must be restored with the whole backup, without --store.")
   if (!dryRun) failOnClosedPipe()
   return withClientOf(flags, async (client) => {
-    const targetExists = await storeExists(client, into)
+    const targetExists = await storeExists(client, targetStore)
     await using file = await openSeekable(path)
     const readChunks = () => chunksOf(file)
     const { header } = await verifyBackup(readChunks(), { verb: 'checked', progress })
@@ -56,23 +56,25 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
     )
     if (!targetExists) {
       const { keys: _keys, bytes: _bytes, ...settings } = storeInBackup
-      if (!dryRun) await client.createStore({ ...settings, name: into })
+      if (!dryRun) await client.createStore({ ...settings, name: targetStore })
       progress.note(
-        `${dryRun ? 'would create' : 'created'} the store ${into} with the settings from the backup`,
+        `${dryRun ? 'would create' : 'created'} the store ${targetStore} with the settings from the backup`,
       )
     }
     let counts = noCounts
-    const onProgress = async (keys: readonly KeyAction[], ofPrefix: UndoCounts) => {
+    const onProgress = async (keys: readonly KeyAction[], prefixCounts: UndoCounts) => {
       const listedKeys = dryRun ? keys : keys.filter(needsAttention)
       if (listedKeys.length > 0) progress.end()
-      await writeLines(listedKeys.map((one) => (flags.json ? jsonLine(one) : actionLine(one))))
-      const writtenCount = writtenKeyCountOf(counts) + writtenKeyCountOf(ofPrefix)
+      await writeLines(
+        listedKeys.map((keyAction) => (flags.json ? jsonLine(keyAction) : actionLine(keyAction))),
+      )
+      const writtenCount = writtenKeyCountOf(counts) + writtenKeyCountOf(prefixCounts)
       if (!dryRun && writtenCount > 1000) progress.show(`restored ${keysText(writtenCount)}`, undefined)
     }
     for (const prefix of disjointPrefixes(flags.prefix)) {
       const options = { from, prefix, ifAbsent, includeExpired, dryRun, onProgress }
       const prefixResult = await (targetExists || !dryRun
-        ? client.store(into).restore(readChunks, options)
+        ? client.store(targetStore).restore(readChunks, options)
         : planForNewStore(readChunks, options, clusterTimeOf(await client.me())))
       progress.end()
       if (
@@ -87,8 +89,8 @@ export function restorePart(path: string, flags: PartialRestoreFlags, progress: 
     }
     print(
       flags,
-      { store: into, backupRevision: header.revision, ...counts, dryRun },
-      `${into}: ${summaryOf(counts, { dryRun })}`,
+      { store: targetStore, backupRevision: header.revision, ...counts, dryRun },
+      `${targetStore}: ${summaryOf(counts, { dryRun })}`,
     )
     if (!dryRun) failIfSkipsNeedAttention(counts)
   })
@@ -117,7 +119,7 @@ async function planForNewStore(
       const isExpired = !options.includeExpired && expires !== undefined && Date.parse(expires) <= now
       return isExpired ? { key, action: 'skip', reason: 'expired' } : { key, action: 'create' }
     })
-    counts = addPage(counts, { keys, unchanged: 0 })
+    counts = addPageToCounts(counts, { keys, unchanged: 0 })
     await options.onProgress?.(keys, counts)
   }
   return counts

@@ -22,31 +22,31 @@ export async function verifyBackup(
 ): Promise<BackupContent> {
   let header: BackupHeader | undefined
   let digest = new BackupDigest(undefined)
-  let keys = 0
-  let bytes = 0
-  for await (const part of decodeBackup(chunks)) {
-    if (part.type === 'header') {
-      header = decodeHeader(part.bytes)
-      digest = BackupDigest.begin(part.bytes)
-    } else if (part.type === 'rows') {
-      for (const { row, bytes: rowBytes } of decodeRows(part.bytes)) {
+  let keyCount = 0
+  let verifiedBytes = 0
+  for await (const frame of decodeBackup(chunks)) {
+    if (frame.type === 'header') {
+      header = decodeHeader(frame.bytes)
+      digest = BackupDigest.begin(frame.bytes)
+    } else if (frame.type === 'rows') {
+      for (const { row, bytes: rowBytes } of decodeRows(frame.bytes)) {
         digest.add(locationOfRow(row), rowBytes)
-        keys += 1
+        keyCount += 1
       }
-      bytes += part.bytes.length
+      verifiedBytes += frame.bytes.length
       const totalKeys = header === undefined ? 0 : keyCountOf(header)
       progress.show(
-        `${verb} ${keysText(keys)}, ${bytesText(bytes)}`,
-        totalKeys === 0 ? undefined : keys / totalKeys,
+        `${verb} ${keysText(keyCount)}, ${bytesText(verifiedBytes)}`,
+        totalKeys === 0 ? undefined : keyCount / totalKeys,
       )
-    } else if (part.rows !== keys || part.digest !== digest.hex) {
+    } else if (frame.rows !== keyCount || frame.digest !== digest.hex) {
       throw corruptBackupError(
-        `it has ${keys} rows with the digest ${digest.hex}, but declares ${part.rows} and ${part.digest}`,
+        `it has ${keyCount} rows with the digest ${digest.hex}, but declares ${frame.rows} and ${frame.digest}`,
       )
     }
   }
   if (header === undefined) throw corruptBackupError('it has no header')
-  return { header, keys, digest: digest.hex }
+  return { header, keys: keyCount, digest: digest.hex }
 }
 
 export function keyCountOf({ stores }: BackupHeader): number {

@@ -20,7 +20,7 @@ const retryPauseTtlFraction = 1 / 30
  * fraction is small enough to try four nodes before the lease counts as lost.
  */
 const hedgeDelayTtlFraction = 1 / 8
-const maxHedgeMs = 2000
+const maxHedgeDelayMs = 2000
 /** The longest delay of `setTimeout`. A timer with a longer delay fires at once. */
 const maxTimerMs = 2 ** 31 - 1
 
@@ -32,8 +32,8 @@ export type RenewalOptions = CallOptions & {
 }
 
 /** How long a renewal waits for a response before it is also sent on another connection. */
-export function hedgeMsOf(ttlMs: number): number {
-  return Math.min(ttlMs * hedgeDelayTtlFraction, maxHedgeMs)
+export function hedgeDelayMsOf(ttlMs: number): number {
+  return Math.min(ttlMs * hedgeDelayTtlFraction, maxHedgeDelayMs)
 }
 
 type KeepAliveOptions = {
@@ -49,7 +49,7 @@ type KeepAliveOptions = {
 export class KeepAlive {
   readonly #options: KeepAliveOptions
   readonly #ttlMs: number
-  readonly #lostAborter = new AbortController()
+  readonly #lossAborter = new AbortController()
   /** Aborts when the renewals end, for any reason. */
   readonly #renewalAborter = new AbortController()
   /**
@@ -72,8 +72,9 @@ export class KeepAlive {
   get signal(): AbortSignal {
     // Checks for the expiry here, and does not rely on the timer alone. After a pause of the process, the
     // owner may read the signal before the overdue timer has fired.
-    if (!this.#renewalAborter.signal.aborted && performance.now() >= this.#trustedUntil) this.#expire()
-    return this.#lostAborter.signal
+    if (!this.#renewalAborter.signal.aborted && performance.now() >= this.#trustedUntil)
+      this.#abortAsExpired()
+    return this.#lossAborter.signal
   }
 
   /** Ends the renewals, without telling the owner that the lease or key is lost. */
@@ -86,10 +87,12 @@ export class KeepAlive {
    * Ends the renewals, and aborts `signal` to tell the owner that the lease or key is lost. Does nothing if
    * the renewals have already ended.
    */
-  abort(code: ErrorCode, why: string, cause?: unknown): void {
+  abort(code: ErrorCode, reasonText: string, cause?: unknown): void {
     if (this.#renewalAborter.signal.aborted) return
     this.stop()
-    this.#lostAborter.abort(new TrivetError(code, `${this.#options.subject} is lost: ${why}`, { cause }))
+    this.#lossAborter.abort(
+      new TrivetError(code, `${this.#options.subject} is lost: ${reasonText}`, { cause }),
+    )
   }
 
   async #renewUntilStopped(sentAt: number): Promise<void> {
@@ -100,7 +103,7 @@ export class KeepAlive {
       try {
         await sleep(nextRenewalAt - performance.now(), signal)
         const startedAt = performance.now()
-        await this.#options.renew({ signal, hedgeMs: hedgeMsOf(ttlMs) })
+        await this.#options.renew({ signal, hedgeMs: hedgeDelayMsOf(ttlMs) })
         this.#recordRenewal(startedAt)
         nextRenewalAt = startedAt + ttlMs / renewalsPerTtl
       } catch (error) {
@@ -121,7 +124,7 @@ export class KeepAlive {
     // The delay is rounded down, so that the timer never fires after the lease may have expired. The delay is
     // 0 if that time has already passed.
     const remainingMs = Math.max(0, Math.floor(this.#trustedUntil - performance.now()))
-    this.#timer = setTimeout(() => this.#expire(), remainingMs)
+    this.#timer = setTimeout(() => this.#abortAsExpired(), remainingMs)
   }
 
   #recordFailure(error: unknown): void {
@@ -130,7 +133,7 @@ export class KeepAlive {
     if (error instanceof TrivetError && !isTransient(error)) this.abort(error.code, error.message, error)
   }
 
-  #expire(): void {
+  #abortAsExpired(): void {
     const cause = this.#lastError
     const causeText = cause instanceof Error ? ` (${cause.message})` : ''
     const trustedMs = Math.round(this.#ttlMs * trustedTtlFraction)

@@ -5,7 +5,7 @@ import { type Duration, toMilliseconds } from '../duration.ts'
 import { ttlText } from '../operations.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
-import { hedgeMsOf, KeepAlive, type RenewalOptions } from './keep-alive.ts'
+import { hedgeDelayMsOf, KeepAlive, type RenewalOptions } from './keep-alive.ts'
 
 /**
  * Keeps keys alive while your application runs and reaches the cluster. When the lease ends, the cluster
@@ -56,7 +56,7 @@ export async function acquireLease(
   if (performance.now() - sentAt > ttlMs / 2) {
     const renewedAt = performance.now()
     try {
-      await backend.renew(id, { signal: options.signal, hedgeMs: hedgeMsOf(ttlMs) })
+      await backend.renew(id, { signal: options.signal, hedgeMs: hedgeDelayMsOf(ttlMs) })
       sentAt = renewedAt
     } catch (error) {
       // A failed renewal does not fail the call, because the lease was created. If the lease is lost later,
@@ -69,7 +69,7 @@ export async function acquireLease(
     subject: `The lease ${id}`,
     ttlMs,
     sentAt,
-    renew: (renewal) => backend.renew(id, renewal),
+    renew: (renewalOptions) => backend.renew(id, renewalOptions),
   })
   let revocation: Promise<boolean> | undefined
   const revoke = (): Promise<boolean> => {

@@ -5,7 +5,7 @@ import type { Backend } from '../backend.ts'
 import { type Duration, toMilliseconds } from '../duration.ts'
 import { isTransient } from '../failures.ts'
 import { type SetOperation, setOperation } from '../operations.ts'
-import { type ErrorHandler, Reporter, RevisionGuard } from '../recovery.ts'
+import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
 import { anySignal } from '../runtime.ts'
 import { Scope } from '../scope.ts'
 import { sleep } from '../transport/sleep.ts'
@@ -40,7 +40,7 @@ export interface Registration extends AsyncDisposable {
   close(): Promise<void>
 }
 
-const maxPauseMs = 1000
+const maxRetryPauseMs = 1000
 /**
  * The pause before the next attempt, after the cluster has refused to write the key. It is longer than the
  * pause during an outage, because the cause of a refusal usually lasts longer, and because nodes log each
@@ -48,22 +48,26 @@ const maxPauseMs = 1000
  */
 const refusalPauseMs = 2000
 
-/** See `Store.register`. Closing `owner` closes the registration. */
+/** See `Store.register`. Closing `ownerScope` closes the registration. */
 export async function register(
   backend: Backend,
-  owner: Scope,
+  ownerScope: Scope,
   { store, key, value }: { readonly store: string; readonly key: string; readonly value: Value },
   { ttl = '10s', contentType, onError, signal }: RegisterOptions,
 ): Promise<Registration> {
-  const set = setOperation(store, key, value, { contentType })
-  const reporter = new Reporter(`the registration of ${JSON.stringify(key)} in ${store}`, onError)
+  const keyWrite = setOperation(store, key, value, { contentType })
+  const reporter = new ErrorReporter(`the registration of ${JSON.stringify(key)} in ${store}`, onError)
   const ttlMs = toMilliseconds(ttl, 'ttl')
-  const registration = new KeyRegistration(backend, new Scope(owner), { set, ttlMs, reporter })
+  const registration = new KeyRegistration(backend, new Scope(ownerScope), { set: keyWrite, ttlMs, reporter })
   await registration.start(signal)
   return registration
 }
 
-type RegistrationTask = { readonly set: SetOperation; readonly ttlMs: number; readonly reporter: Reporter }
+type RegistrationTask = {
+  readonly set: SetOperation
+  readonly ttlMs: number
+  readonly reporter: ErrorReporter
+}
 
 class KeyRegistration implements Registration {
   readonly key: string
@@ -73,23 +77,23 @@ class KeyRegistration implements Registration {
   readonly #scope: Scope
   readonly #setOperation: SetOperation
   readonly #ttlMs: number
-  readonly #reporter: Reporter
+  readonly #reporter: ErrorReporter
   readonly #revisionGuard: RevisionGuard
   readonly #refusalAborter = new AbortController()
 
-  constructor(backend: Backend, scope: Scope, { set, ttlMs, reporter }: RegistrationTask) {
-    this.key = set.key
+  constructor(backend: Backend, scope: Scope, { set: keyWrite, ttlMs, reporter }: RegistrationTask) {
+    this.key = keyWrite.key
     this.signal = anySignal(scope.signal, this.#refusalAborter.signal)
     this.#backend = backend
     this.#scope = scope
-    this.#setOperation = set
+    this.#setOperation = keyWrite
     this.#ttlMs = ttlMs
     this.#reporter = reporter
-    this.#revisionGuard = new RevisionGuard(backend, { store: set.store, owner: 'registration' })
+    this.#revisionGuard = new RevisionGuard(backend, { store: keyWrite.store, owner: 'registration' })
   }
 
   async start(signal: AbortSignal | undefined): Promise<void> {
-    const lease = await this.#write(anySignal(this.signal, signal))
+    const lease = await this.#writeUnderNewLease(anySignal(this.signal, signal))
     this.#keepRegistered(lease).catch((error: unknown) => this.#refusalAborter.abort(error))
   }
 
@@ -109,18 +113,18 @@ class KeyRegistration implements Registration {
       // The old lease may still exist in the cluster, and revoking it would delete the key. So it is revoked
       // only after the key has moved to a new lease, and watchers see no gap.
       const lostLease = lease
-      lease = await this.#writeAgain().finally(() => lostLease.revoke())
+      lease = await this.#retryWriteUntilDone().finally(() => lostLease.revoke())
     }
   }
 
-  async #writeAgain(): Promise<Lease> {
+  async #retryWriteUntilDone(): Promise<Lease> {
     for (;;) {
       // The pause is random, because an outage ends the leases of all applications together, and they should
       // not all retry at the same moment.
-      await sleep(Math.random() * Math.min(this.#ttlMs / 10, maxPauseMs), this.signal)
+      await sleep(Math.random() * Math.min(this.#ttlMs / 10, maxRetryPauseMs), this.signal)
       try {
         await this.#revisionGuard.requireNotBehind(this.signal)
-        const lease = await this.#write(this.signal)
+        const lease = await this.#writeUnderNewLease(this.signal)
         this.#reporter.resetReported()
         return lease
       } catch (error) {
@@ -133,7 +137,7 @@ class KeyRegistration implements Registration {
     }
   }
 
-  async #write(signal: AbortSignal): Promise<Lease> {
+  async #writeUnderNewLease(signal: AbortSignal): Promise<Lease> {
     const { store, key, value, contentType } = this.#setOperation
     const lease = await acquireLease(this.#backend.leases, this.#scope, this.#ttlMs, { signal })
     try {
@@ -143,9 +147,14 @@ class KeyRegistration implements Registration {
       await this.#revisionGuard.requireNotBehind(signal)
       // Writes with `update` instead of `set`, which makes the write conditional on the key's revision. A
       // plain `set` of an earlier attempt could arrive late, and attach the key to an abandoned lease again.
-      const change = () => value
+      const returnRegisteredValue = () => value
       const options = { lease, contentType, signal }
-      const updateResult = await update(this.#backend, this.#scope, { store, key, change }, options)
+      const updateResult = await update(
+        this.#backend,
+        this.#scope,
+        { store, key, change: returnRegisteredValue },
+        options,
+      )
       this.#revisionGuard.recordRevision(updateResult?.revision ?? 0)
       return lease
     } catch (error) {

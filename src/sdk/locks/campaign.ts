@@ -4,12 +4,12 @@
 import type { Backend } from '../backend.ts'
 import { isTransient, isTrivetError } from '../failures.ts'
 import { checkOptions } from '../options.ts'
-import { type ErrorHandler, Reporter, RevisionGuard } from '../recovery.ts'
+import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
 import { anySignal } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import { sleep } from '../transport/sleep.ts'
-import { isFenced } from './fence.ts'
-import { acquire, type Lock, type LockOptions } from './lock.ts'
+import { isLockLostError } from './fence.ts'
+import { acquireLock, type Lock, type LockOptions } from './lock.ts'
 import type { LockQueue } from './queue.ts'
 
 /**
@@ -24,27 +24,30 @@ export type CampaignOptions = Omit<LockOptions, 'wait'> & {
   readonly onError?: ErrorHandler | undefined
 }
 
-type Candidate = { readonly backend: Backend; readonly queue: LockQueue; readonly scope: Scope }
+type CampaignContext = { readonly backend: Backend; readonly queue: LockQueue; readonly scope: Scope }
 
 /** The average pause before the next attempt. */
 const retryPauseMs = 1000
 
 /** See `Election.campaign`. */
 export async function campaign<Result>(
-  { backend, queue, scope }: Candidate,
+  { backend, queue, scope }: CampaignContext,
   lead: (lock: Lock) => Result | Promise<Result>,
   options: CampaignOptions,
 ): Promise<Result> {
   checkOptions('campaign', options)
   const { ttl, value, onError } = options
   const signal = anySignal(scope.signal, options.signal)
-  const reporter = new Reporter(`the campaign for ${JSON.stringify(queue.name)} in ${queue.store}`, onError)
+  const reporter = new ErrorReporter(
+    `the campaign for ${JSON.stringify(queue.name)} in ${queue.store}`,
+    onError,
+  )
   const revisionGuard = new RevisionGuard(backend, { store: queue.store, owner: 'campaign' })
   for (; ; await sleep(retryPauseMs * (0.5 + Math.random()), signal)) {
     let lock: Lock
     try {
       await revisionGuard.requireNotBehind(signal)
-      lock = await acquire(queue, scope, { ttl, value, signal: options.signal })
+      lock = await acquireLock(queue, scope, { ttl, value, signal: options.signal })
     } catch (error) {
       signal.throwIfAborted()
       if (!revisionGuard.mayRetry(error)) throw error
@@ -64,7 +67,7 @@ export async function campaign<Result>(
       // The candidate campaigns again unless the function has failed by its own fault. It is not at fault if
       // the lock was lost, the cluster was unavailable, or the cluster now refuses this client. To detect the
       // last case, the code tries to release the lock, which such a cluster refuses too.
-      const isExternalFailure = aborted || isFenced(error) || isTransient(error)
+      const isExternalFailure = aborted || isLockLostError(error) || isTransient(error)
       if (!isExternalFailure && (!isTrivetError(error) || (await lock.release()))) throw error
       reporter.report(aborted && Object(error).name === 'AbortError' ? reason : error)
     } finally {

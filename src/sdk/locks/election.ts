@@ -6,7 +6,7 @@ import { anySignal } from '../runtime.ts'
 import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
 import { type CampaignOptions, campaign } from './campaign.ts'
-import { acquire, type Lock, type LockOptions } from './lock.ts'
+import { acquireLock, type Lock, type LockOptions } from './lock.ts'
 import { type Holder, LockQueue } from './queue.ts'
 
 export type Leader = {
@@ -73,7 +73,7 @@ export class NamedElection implements Election {
   }
 
   run(options: LockOptions = {}): Promise<Lock> {
-    return acquire(this.#queue, this.#scope, options)
+    return acquireLock(this.#queue, this.#scope, options)
   }
 
   campaign<Result>(

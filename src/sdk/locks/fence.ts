@@ -18,7 +18,7 @@ export type FenceOptions = {
  * Returns the conditions that make a commit fail once the lock is lost. Throws `invalid-request` if `fence`
  * is not a lock, for example if it is a promise of a lock.
  */
-export function fenceOf({ fence }: FenceOptions): readonly TransactionCondition[] {
+export function fenceConditionsOf({ fence }: FenceOptions): readonly TransactionCondition[] {
   if (fence === undefined) return []
   const condition: TransactionCondition | undefined = Object(fence).check ?? fence
   if (typeof condition?.key === 'string' && typeof condition.store === 'string') return [condition]
@@ -29,21 +29,21 @@ export function fenceOf({ fence }: FenceOptions): readonly TransactionCondition[
  * Rejects with `condition-failed` if the lock of the `fence` option is lost. Call it after a failed commit,
  * to tell a lost lock from an ordinary conflict. The commit's result does not say which condition has failed.
  */
-export async function requireFence(
+export async function requireLockStillHeld(
   backend: Backend,
   conditions: readonly TransactionCondition[],
   signal: AbortSignal,
 ): Promise<void> {
-  const [fence] = conditions
-  if (fence === undefined) return
+  const [lockCondition] = conditions
+  if (lockCondition === undefined) return
   if ((await backend.transact({ conditions, onSuccess: [], onFailure: [] }, { signal })).succeeded) return
   throw new TrivetError(
     'condition-failed',
-    `Nothing was written, because the lock with the key ${JSON.stringify(fence.key)} is no longer held; take the lock again`,
+    `Nothing was written, because the lock with the key ${JSON.stringify(lockCondition.key)} is no longer held; take the lock again`,
     { field: 'fence' },
   )
 }
 
-export function isFenced(error: unknown): boolean {
+export function isLockLostError(error: unknown): boolean {
   return isTrivetError(error) && error.code === 'condition-failed' && error.field === 'fence'
 }

@@ -27,18 +27,18 @@ export async function* listWithoutLocks<
   Row extends string | { readonly key: string },
   Options extends Pick<KeysOptions, 'limit'>,
 >(list: (options: Options) => AsyncIterable<Row>, options: Options): AsyncGenerator<Row, void, undefined> {
-  const isShown = (row: Row) => !isLockKey(typeof row === 'string' ? row : row.key)
+  const isOrdinaryKey = (row: Row) => !isLockKey(typeof row === 'string' ? row : row.key)
   const { limit } = options
   checkLimit(limit)
   if (limit !== undefined && limit <= maxBufferedRows) {
     const rows: Row[] = []
     for await (const row of list(options)) rows.push(row)
-    if (rows.length < limit || rows.every(isShown)) return yield* rows.filter(isShown)
+    if (rows.length < limit || rows.every(isOrdinaryKey)) return yield* rows.filter(isOrdinaryKey)
   }
-  async function* allShownRows(): AsyncGenerator<Row, void, undefined> {
-    for await (const row of list({ ...options, limit: undefined })) if (isShown(row)) yield row
+  async function* rowsWithoutLocks(): AsyncGenerator<Row, void, undefined> {
+    for await (const row of list({ ...options, limit: undefined })) if (isOrdinaryKey(row)) yield row
   }
-  yield* limitItems(allShownRows(), limit)
+  yield* limitItems(rowsWithoutLocks(), limit)
 }
 
 /**
@@ -46,61 +46,61 @@ export async function* listWithoutLocks<
  * grouped by `/.lock/`. A count can be grouped in only one way, so the caller's own delimiter needs a second
  * request. The totals and the prefixes may then be from different revisions.
  */
-export async function countWithoutLocks(count: CountKeys, options: CountOptions): Promise<KeyCount> {
+export async function countWithoutLocks(countKeys: CountKeys, options: CountOptions): Promise<KeyCount> {
   checkLimit(options.limit, countLimits.prefixes)
-  const [{ prefixes: locks, ...all }, grouped] = await Promise.all([
-    countLocks(count, options),
-    options.delimiter === undefined ? undefined : count(options),
+  const [{ prefixes: lockCounts, ...totals }, groupedCount] = await Promise.all([
+    countLocks(countKeys, options),
+    options.delimiter === undefined ? undefined : countKeys(options),
   ])
-  const prefixes = grouped?.prefixes
+  const prefixes = groupedCount?.prefixes
     ?.filter(({ prefix }) => !isLockKey(prefix))
-    .map((row) => subtractLocks(row, locks, row.prefix))
+    .map((row) => subtractLocks(row, lockCounts, row.prefix))
     .filter((row) => row.count > 0)
     .sort((one, other) => other.bytes - one.bytes)
-  return { ...subtractLocks(all, locks, ''), ...(prefixes && { prefixes }) }
+  return { ...subtractLocks(totals, lockCounts, ''), ...(prefixes && { prefixes }) }
 }
 
-function subtractLocks<Size extends Omit<PrefixCount, 'prefix'>>(
-  size: Size,
-  locks: readonly PrefixCount[],
-  within: string,
-): Size {
-  let { count, bytes } = size
-  for (const lock of locks) {
-    if (lock.prefix.startsWith(within)) {
-      count -= lock.count
-      bytes -= lock.bytes
+function subtractLocks<Totals extends Omit<PrefixCount, 'prefix'>>(
+  totals: Totals,
+  lockCounts: readonly PrefixCount[],
+  withinPrefix: string,
+): Totals {
+  let { count, bytes } = totals
+  for (const lockCount of lockCounts) {
+    if (lockCount.prefix.startsWith(withinPrefix)) {
+      count -= lockCount.count
+      bytes -= lockCount.bytes
     }
   }
-  return { ...size, count, bytes: Math.max(0, bytes) }
+  return { ...totals, count, bytes: Math.max(0, bytes) }
 }
 
 /** Counts the whole range. `prefixes` has one row for each lock in the range. */
-async function countLocks(count: CountKeys, options: CountOptions): Promise<Required<KeyCount>> {
+async function countLocks(countKeys: CountKeys, options: CountOptions): Promise<Required<KeyCount>> {
   const { prefix = '' } = options
   if (isLockKey(prefix)) {
-    const totals = await count({ ...options, delimiter: undefined })
+    const totals = await countKeys({ ...options, delimiter: undefined })
     return { ...totals, prefixes: [{ ...totals, prefix }] }
   }
   // Uses `/.lock/` as the delimiter, so that the count has one group for each lock. A node looks for
   // delimiters only after the prefix, and the prefix may end with the first part of `/.lock/`. In that case
   // the remaining part is added as another delimiter.
-  const delimiter = Array.from(lockSegment, (_, at) => at)
-    .filter((at) => prefix.endsWith(lockSegment.slice(0, at)))
-    .map((at) => lockSegment.slice(at))
-  const { prefixes = [], ...totals } = await count({ ...options, delimiter, limit: countLimits.prefixes })
+  const delimiter = Array.from(lockSegment, (_, offset) => offset)
+    .filter((offset) => prefix.endsWith(lockSegment.slice(0, offset)))
+    .map((offset) => lockSegment.slice(offset))
+  const { prefixes = [], ...totals } = await countKeys({ ...options, delimiter, limit: countLimits.prefixes })
   if (prefixes.length < countLimits.prefixes)
     return { ...totals, prefixes: prefixes.filter((row) => isLockKey(row.prefix)) }
   // The range has more locks than one response can list, so each half is counted separately.
   const middlePrefix = prefixes.map((row) => row.prefix).sort()[prefixes.length / 2]
-  const [low, high] = await Promise.all([
-    countLocks(count, { ...options, end: middlePrefix }),
-    countLocks(count, { ...options, start: middlePrefix }),
+  const [lowerHalf, upperHalf] = await Promise.all([
+    countLocks(countKeys, { ...options, end: middlePrefix }),
+    countLocks(countKeys, { ...options, start: middlePrefix }),
   ])
   return {
-    count: low.count + high.count,
-    bytes: low.bytes + high.bytes,
-    revision: Math.max(low.revision, high.revision),
-    prefixes: [...low.prefixes, ...high.prefixes],
+    count: lowerHalf.count + upperHalf.count,
+    bytes: lowerHalf.bytes + upperHalf.bytes,
+    revision: Math.max(lowerHalf.revision, upperHalf.revision),
+    prefixes: [...lowerHalf.prefixes, ...upperHalf.prefixes],
   }
 }

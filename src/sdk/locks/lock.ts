@@ -11,7 +11,7 @@ import type { Scope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
 import type { OwnTicket } from './own-ticket.ts'
 import type { LockQueue } from './queue.ts'
-import { type JoinSlot, Waiter } from './waiter.ts'
+import { type JoinOrder, LockWaiter } from './waiter.ts'
 
 export type LockOptions = CallOptions & {
   /**
@@ -74,12 +74,12 @@ const maxWaitMs = 2 ** 31 - 1
 const pendingJoins = new WeakMap<Scope, Map<string, Promise<unknown>>>()
 
 /** See `Store.lock`. Closing the scope ends the wait, or releases the lock. */
-export async function acquire(queue: LockQueue, scope: Scope, options: LockOptions): Promise<Lock> {
+export async function acquireLock(queue: LockQueue, scope: Scope, options: LockOptions): Promise<Lock> {
   checkOptions('lock', options)
   scope.throwIfClosed()
   const { value = '', signal } = options
-  const waiter = new Waiter(queue, { value, signal, ttlMs: ttlMsOf(options), waitMs: waitMsOf(options) })
-  const acquisition = waiter.acquire(nextJoinSlot(queue, scope.root))
+  const waiter = new LockWaiter(queue, { value, signal, ttlMs: ttlMsOf(options), waitMs: waitMsOf(options) })
+  const acquisition = waiter.acquire(orderJoinAfterEarlierCallers(queue, scope.root))
   const removeCloseHandler = scope.onClose(async (reason) => {
     waiter.cancel(reason)
     const [result] = await Promise.allSettled([acquisition])
@@ -102,17 +102,17 @@ export async function acquire(queue: LockQueue, scope: Scope, options: LockOptio
  * order of their calls. Returns what this caller must wait for, and the function that lets the next caller
  * join.
  */
-function nextJoinSlot({ store, name }: LockQueue, client: Scope): JoinSlot {
+function orderJoinAfterEarlierCallers({ store, name }: LockQueue, clientScope: Scope): JoinOrder {
   if (hasIsolatedRequests) return { previous: undefined, done: () => {} }
-  const joinsByLock = pendingJoins.get(client) ?? new Map<string, Promise<unknown>>()
+  const joinsByLock = pendingJoins.get(clientScope) ?? new Map<string, Promise<unknown>>()
   const lockId = `${store}/${name}`
-  const previous = joinsByLock.get(lockId)
+  const earlierCallersJoined = joinsByLock.get(lockId)
   const { promise, resolve } = withResolvers<void>()
-  const allCallersJoined = Promise.all([previous, promise]).then(() => {
+  const allCallersJoined = Promise.all([earlierCallersJoined, promise]).then(() => {
     if (joinsByLock.get(lockId) === allCallersJoined) joinsByLock.delete(lockId)
   })
-  pendingJoins.set(client, joinsByLock.set(lockId, allCallersJoined))
-  return { previous, done: resolve }
+  pendingJoins.set(clientScope, joinsByLock.set(lockId, allCallersJoined))
+  return { previous: earlierCallersJoined, done: resolve }
 }
 
 function ttlMsOf({ ttl = '15s' }: LockOptions): number {

@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { KeepAlive, type RenewalOptions } from '../leases/keep-alive.ts'
-import type { Link, LockQueue, Ticket } from './queue.ts'
+import type { LockQueue, Ticket, TicketLink } from './queue.ts'
 
 /**
  * How long the client tries to delete a key that a failed call may have left in a lock's queue. If that
@@ -12,7 +12,7 @@ import type { Link, LockQueue, Ticket } from './queue.ts'
 const leftoverDeleteTimeoutMs = 1000
 
 /** `sentAt` is the value of `performance.now()` just before the key was written. */
-type TicketOptions = Ticket & { readonly link: Link; readonly ttlMs: number; readonly sentAt: number }
+type TicketOptions = Ticket & { readonly link: TicketLink; readonly ttlMs: number; readonly sentAt: number }
 
 export class OwnTicket implements Ticket {
   readonly #queue: LockQueue
@@ -21,7 +21,7 @@ export class OwnTicket implements Ticket {
    * Points to the ticket that this client waits for, if the queue is long enough to use links (`queue.ts`).
    * When this client leaves the queue, it passes the link on to the client behind it.
    */
-  link: Link
+  link: TicketLink
   /** The revision of the key, which renewals do not change. Later tickets have larger revisions. */
   readonly revision: number
   readonly #keepAlive: KeepAlive
@@ -37,7 +37,7 @@ export class OwnTicket implements Ticket {
       subject,
       ttlMs,
       sentAt,
-      renew: (renewal) => this.#renew(ttlMs, renewal),
+      renew: (renewalOptions) => this.#renew(ttlMs, renewalOptions),
     })
   }
 
@@ -59,7 +59,7 @@ export class OwnTicket implements Ticket {
    * deleted. If the delete fails, the key expires by itself.
    */
   release(): Promise<boolean> {
-    this.#releaseResult ??= this.#remove()
+    this.#releaseResult ??= this.#leaveQueue()
     return this.#releaseResult
   }
 
@@ -67,7 +67,7 @@ export class OwnTicket implements Ticket {
   async revoke(reason: TrivetError): Promise<void> {
     if (this.#releaseResult === undefined && !this.signal.aborted) {
       this.#keepAlive.abort(reason.code, reason.message, reason)
-      this.#releaseResult ??= this.#delete().then(() => false)
+      this.#releaseResult ??= this.#deleteKey().then(() => false)
     }
     await this.release()
   }
@@ -77,15 +77,15 @@ export class OwnTicket implements Ticket {
     this.#keepAlive.stop()
   }
 
-  async #remove(): Promise<boolean> {
-    if (!this.signal.aborted) return this.#delete()
+  async #leaveQueue(): Promise<boolean> {
+    if (!this.signal.aborted) return this.#deleteKey()
     // The ticket counts as lost, but its key may still exist, and would then block the queue until it
     // expires. So the client tries to delete the key anyway.
     await deleteLeftoverKey(this.#queue, this.key)
     return false
   }
 
-  async #delete(): Promise<boolean> {
+  async #deleteKey(): Promise<boolean> {
     this.stop()
     try {
       return await this.#queue.remove(this, this.link)

@@ -18,7 +18,7 @@ import type { RenewalOptions } from '../leases/keep-alive.ts'
 import { check, checkUnicode, op, type TransactionCondition } from '../operations.ts'
 import { ForgottenReads } from '../results.ts'
 import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
-import { unordered } from '../write-order.ts'
+import { withoutWriteOrder } from '../write-order.ts'
 
 /** A client's entry in the queue of a lock: its key, and the key's revision, which gives its position. */
 export type Ticket = Pick<EntryHead, 'key' | 'revision'>
@@ -30,7 +30,7 @@ export type Holder = Ticket & { readonly value: string }
  * such ticket, and `unknown` means that the client must list the queue to find out. New tickets join at the
  * end, so no ticket can come between the two later.
  */
-export type Link = Ticket | 'none' | 'unknown'
+export type TicketLink = Ticket | 'none' | 'unknown'
 
 export type NewTicket = { readonly key: string; readonly value: string; readonly ttlMs: number }
 
@@ -67,10 +67,10 @@ export class LockQueue {
   }
 
   /** Returns the key for a new ticket. The key is random, so that no other client has the same key. */
-  newKey(kind: 'plain' | 'linked'): string {
-    const bytes = crypto.getRandomValues(new Uint8Array(12))
-    const id = Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
-    return this.#prefix + (kind === 'linked' ? `-${id}` : id)
+  newKey(ticketKind: 'plain' | 'linked'): string {
+    const randomBytes = crypto.getRandomValues(new Uint8Array(12))
+    const id = Array.from(randomBytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
+    return this.#prefix + (ticketKind === 'linked' ? `-${id}` : id)
   }
 
   /**
@@ -79,9 +79,9 @@ export class LockQueue {
    */
   async add(
     { key, value, ttlMs }: NewTicket,
-    obsolete: readonly string[],
+    obsoleteKeys: readonly string[],
     options: CallOptions,
-  ): Promise<{ readonly revision: number; readonly link: Link }> {
+  ): Promise<{ readonly revision: number; readonly link: TicketLink }> {
     const { store } = this
     const setTicket = op.set(store, key, value, { ttl: ttlMs })
     const linkOperations = this.#isLinked(key)
@@ -90,7 +90,11 @@ export class LockQueue {
           op.set(store, this.#tailKey, '', { ttl: tailKeyTtl, contentType: this.#formatLink({ key }) }),
         ]
       : []
-    const onSuccess = [...linkOperations, setTicket, ...obsolete.map((old) => op.delete(store, old))]
+    const onSuccess = [
+      ...linkOperations,
+      setTicket,
+      ...obsoleteKeys.map((obsoleteKey) => op.delete(store, obsoleteKey)),
+    ]
     if (onSuccess.length === 1)
       return { revision: (await this.#backend.run(setTicket, options)).revision, link: 'unknown' }
     try {
@@ -99,7 +103,7 @@ export class LockQueue {
       // stays correct, because the cluster's revisions decide its order.
       const { revision, results } = await this.#backend.transact(
         { conditions: [], onSuccess, onFailure: [] },
-        unordered(options),
+        withoutWriteOrder(options),
       )
       const tailEntry = results[0]?.op === 'get' ? results[0].entry : undefined
       return { revision, link: tailEntry === undefined ? 'unknown' : this.#parseLink(tailEntry) }
@@ -110,15 +114,15 @@ export class LockQueue {
   }
 
   /** Rejects with `condition-failed` or `no-such-key` when the ticket is gone. */
-  async renew({ key, revision }: Ticket, ttl: number, options: RenewalOptions): Promise<void> {
-    await this.#backend.run({ ...op.touch(this.store, key, { ttl }), ifRevision: revision }, options)
+  async renew({ key, revision }: Ticket, ttlMs: number, options: RenewalOptions): Promise<void> {
+    await this.#backend.run({ ...op.touch(this.store, key, { ttl: ttlMs }), ifRevision: revision }, options)
   }
 
   /**
    * Deletes a ticket, and tells the next client in the queue which ticket to wait for instead. Resolves with
    * whether the ticket existed.
    */
-  async remove({ key, revision }: Ticket, link: Link): Promise<boolean> {
+  async remove({ key, revision }: Ticket, link: TicketLink): Promise<boolean> {
     const { store } = this
     const deleteTicket = op.delete(store, key)
     if (this.#isLinked(key) && link !== 'unknown') {
@@ -131,7 +135,7 @@ export class LockQueue {
         ],
       }
       try {
-        const [, result] = (await this.#backend.transact(handoverTransaction, unordered({}))).results
+        const [, result] = (await this.#backend.transact(handoverTransaction, withoutWriteOrder({}))).results
         return result?.op === 'delete' && result.deleted
       } catch (error) {
         // A full disk or a quota may refuse the transaction, because it writes a key that tells the next
@@ -177,22 +181,24 @@ export class LockQueue {
    * linked, provided that it still exists.
    */
   async listPlain(ownTicket: Ticket, { signal }: CallOptions): Promise<readonly Ticket[]> {
-    const [plain, linked] = await Promise.all([
-      this.#list({ start: `${this.#prefix}.`, signal }),
+    const [plainTickets, ownTicketRead] = await Promise.all([
+      this.#listTickets({ start: `${this.#prefix}.`, signal }),
       this.#isLinked(ownTicket.key)
         ? this.#backend.run(op.get(this.store, ownTicket.key), { signal })
         : undefined,
     ])
-    return linked?.entry === undefined ? plain : [...plain, linked.entry].sort(byRevision)
+    return ownTicketRead?.entry === undefined
+      ? plainTickets
+      : [...plainTickets, ownTicketRead.entry].sort(byRevision)
   }
 
   /** Lists all tickets, oldest first. */
   listAll({ signal }: CallOptions): Promise<readonly Holder[]> {
-    return this.#list({ signal })
+    return this.#listTickets({ signal })
   }
 
   /** Finds the nearest linked ticket before the caller's ticket, in a list of all tickets. */
-  linkOf(ownTicket: Ticket, tickets: readonly Ticket[]): Link {
+  linkOf(ownTicket: Ticket, tickets: readonly Ticket[]): TicketLink {
     return (
       tickets.findLast(({ key, revision }) => revision < ownTicket.revision && this.#isLinked(key)) ?? 'none'
     )
@@ -203,15 +209,15 @@ export class LockQueue {
    * caller must wait for next. Only that one ticket is watched, so changes of other tickets do not wake the
    * caller.
    */
-  async waitUntilGone({ key, revision }: Ticket, { signal }: CallOptions): Promise<Link> {
-    let exists = false
+  async waitUntilGone({ key, revision }: Ticket, { signal }: CallOptions): Promise<TicketLink> {
+    let ticketExists = false
     for await (const event of this.#backend.watch(this.store, { prefix: key, snapshot: true, signal })) {
       // A `progress` event ends the snapshot. If the ticket was not in the snapshot, it is already gone.
-      if (event.type === 'reset' || (event.type === 'progress' && !exists)) break
-      if (event.type === 'set' && event.key === `${key}/next` && exists) return this.#parseLink(event)
+      if (event.type === 'reset' || (event.type === 'progress' && !ticketExists)) break
+      if (event.type === 'set' && event.key === `${key}/next` && ticketExists) return this.#parseLink(event)
       if (event.type === 'progress' || event.key !== key) continue
-      exists = event.type === 'set' && event.revision === revision
-      if (!exists) break
+      ticketExists = event.type === 'set' && event.revision === revision
+      if (!ticketExists) break
     }
     return 'unknown'
   }
@@ -222,7 +228,7 @@ export class LockQueue {
     // arrives in key order, and is sorted once. Later events arrive in the order of their revisions, and are
     // appended.
     let tickets = new Map<string, Holder>()
-    let isLoaded = false
+    let isSnapshotLoaded = false
     let lastYieldedRevision: number | undefined
     for await (const event of this.#backend.watch(this.store, {
       prefix: this.#prefix,
@@ -231,23 +237,24 @@ export class LockQueue {
     })) {
       if (event.type === 'reset') {
         tickets.clear()
-        isLoaded = false
+        isSnapshotLoaded = false
       } else if (event.type === 'progress') {
-        if (!isLoaded) tickets = new Map([...tickets].sort(([, one], [, other]) => byRevision(one, other)))
-        isLoaded = true
+        if (!isSnapshotLoaded)
+          tickets = new Map([...tickets].sort(([, one], [, other]) => byRevision(one, other)))
+        isSnapshotLoaded = true
       } else if (this.#isTicket(event.key)) {
         if (tickets.get(event.key)?.revision !== event.revision || event.type !== 'set')
           tickets.delete(event.key)
         if (event.type === 'set') tickets.set(event.key, holderOf(event))
       }
-      const [first] = tickets.values()
-      if (!isLoaded || (first?.revision ?? 0) === lastYieldedRevision) continue
-      lastYieldedRevision = first?.revision ?? 0
-      yield first
+      const [currentHolder] = tickets.values()
+      if (!isSnapshotLoaded || (currentHolder?.revision ?? 0) === lastYieldedRevision) continue
+      lastYieldedRevision = currentHolder?.revision ?? 0
+      yield currentHolder
     }
   }
 
-  async #list(options: KeysOptions): Promise<Holder[]> {
+  async #listTickets(options: KeysOptions): Promise<Holder[]> {
     const tickets: Holder[] = []
     for await (const row of this.#backend.list(this.store, {
       ...options,
@@ -286,7 +293,7 @@ export class LockQueue {
     return `${linkContentType};id=${id}${link.revision === undefined ? '' : `;revision=${link.revision}`}`
   }
 
-  #parseLink(entry: EntryHead): Link {
+  #parseLink(entry: EntryHead): TicketLink {
     if (entry.contentType === linkContentType) return 'none'
     const [, id, revision = entry.revision] = /;id=(-\w+)(?:;revision=(\d+))?$/.exec(entry.contentType) ?? []
     return id === undefined ? 'unknown' : { key: this.#prefix + id, revision: Number(revision) }

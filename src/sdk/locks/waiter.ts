@@ -19,7 +19,7 @@ export type WaiterOptions = {
  * Makes the callers of one client join a lock's queue in the order of their calls. A caller joins after
  * `previous` has resolved, and then calls `done` to let the next caller join.
  */
-export type JoinSlot = { readonly previous: Promise<unknown> | undefined; readonly done: () => void }
+export type JoinOrder = { readonly previous: Promise<unknown> | undefined; readonly done: () => void }
 
 /** The pause between two attempts while the cluster is unavailable. */
 const retryPauseMs = 250
@@ -29,7 +29,7 @@ const retryPauseMs = 250
  */
 const maxObsoleteKeys = 100
 
-export class Waiter {
+export class LockWaiter {
   readonly #queue: LockQueue
   readonly #options: WaiterOptions
   /** The value of `performance.now()` at which the wait ends. */
@@ -57,15 +57,15 @@ export class Waiter {
   }
 
   /** Resolves with the ticket once it holds the lock. */
-  async acquire({ previous, done }: JoinSlot): Promise<OwnTicket> {
+  async acquire({ previous: earlierCallersJoined, done: onJoined }: JoinOrder): Promise<OwnTicket> {
     const { waitMs } = this.#options
     const timer = Number.isFinite(waitMs) ? setTimeout(() => this.#timeoutAborter.abort(), waitMs) : undefined
     if (waitMs === 0) this.#timeoutAborter.abort()
     try {
-      if (previous !== undefined)
-        await this.#endsBeforeTimeout((signal) => abortable(previous, signal), this.#signal)
+      if (earlierCallersJoined !== undefined)
+        await this.#endsBeforeTimeout((signal) => abortable(earlierCallersJoined, signal), this.#signal)
       for (;;) {
-        const ticket = await this.#joinAndWait(done)
+        const ticket = await this.#joinAndWait(onJoined)
         this.#signal.throwIfAborted()
         if (!ticket.signal.aborted) return ticket
         const reason: TrivetError = ticket.signal.reason
@@ -74,7 +74,10 @@ export class Waiter {
         // joins again. First it waits until the cluster has reached the old ticket's revision. A cluster
         // below that revision is a new one that waits for its backup to be restored. A ticket there would get
         // too small a fencing token, and its key would prevent the restore.
-        await this.#retry((signal) => this.#queue.waitForRevisionOf(ticket, { signal }), this.#signal)
+        await this.#retryDuringOutage(
+          (signal) => this.#queue.waitForRevisionOf(ticket, { signal }),
+          this.#signal,
+        )
       }
     } catch (error) {
       await Promise.all([
@@ -84,34 +87,34 @@ export class Waiter {
       throw error
     } finally {
       clearTimeout(timer)
-      done()
+      onJoined()
     }
   }
 
   /** Joins the queue, and resolves with the ticket once the ticket is first in the queue or has been lost. */
   async #joinAndWait(onJoined: () => void): Promise<OwnTicket> {
-    let ticket = await this.#join('plain')
+    let ticket = await this.#joinQueue('plain')
     const signalUntilTicketLost = () => anySignal(this.#signal, ticket.signal)
     try {
       if (!this.#timeoutAborter.signal.aborted) {
-        const tickets = await this.#retry(
+        const tickets = await this.#retryDuringOutage(
           (signal) => this.#queue.listShort({ signal }),
           signalUntilTicketLost(),
         )
-        if (tickets === undefined) ticket = await this.#join('linked')
+        if (tickets === undefined) ticket = await this.#joinQueue('linked')
         else if (predecessorOf(ticket, tickets) === undefined) return ticket
         else ticket.link = this.#queue.linkOf(ticket, tickets)
         onJoined()
         const waitUntilFirst = (signal: AbortSignal) => this.#waitUntilFirst(ticket, signal)
         if (
           await this.#endsBeforeTimeout(
-            (signal) => this.#retry(waitUntilFirst, signal),
+            (signal) => this.#retryDuringOutage(waitUntilFirst, signal),
             signalUntilTicketLost(),
           )
         )
           return ticket
       }
-      await this.#assertFirst(ticket, signalUntilTicketLost())
+      await this.#requireFirstInQueue(ticket, signalUntilTicketLost())
     } catch (error) {
       if (!ticket.signal.aborted || error !== ticket.signal.reason) throw error
     }
@@ -119,13 +122,13 @@ export class Waiter {
   }
 
   /** Adds a new ticket to the queue, which replaces the caller's current ticket. */
-  #join(kind: 'plain' | 'linked'): Promise<OwnTicket> {
+  #joinQueue(ticketKind: 'plain' | 'linked'): Promise<OwnTicket> {
     const { value, ttlMs, signal } = this.#options
     if (this.#ticket !== undefined) this.#obsoleteKeys.push(this.#ticket.key)
     this.#ticket?.stop()
     this.#ticket = undefined
-    return this.#retry(async () => {
-      const key = this.#queue.newKey(kind)
+    return this.#retryDuringOutage(async () => {
+      const key = this.#queue.newKey(ticketKind)
       // The TTL is counted from before the request, because the cluster cannot have started it any earlier.
       const sentAt = performance.now()
       try {
@@ -162,7 +165,7 @@ export class Waiter {
    * Checks one last time, at the timeout, whether the ticket is first in the queue. If not, throws
    * `condition-failed` with a message that names the holder.
    */
-  async #assertFirst(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
+  async #requireFirstInQueue(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
     const tickets = await this.#queue.listAll({ signal })
     ticket.link = this.#queue.linkOf(ticket, tickets)
     const [holder] = tickets
@@ -182,18 +185,21 @@ export class Waiter {
     run: (signal: AbortSignal) => Promise<unknown>,
     signal: AbortSignal,
   ): Promise<boolean> {
-    const timedOut = this.#timeoutAborter.signal
+    const timeoutSignal = this.#timeoutAborter.signal
     try {
-      await run(anySignal(signal, timedOut))
+      await run(anySignal(signal, timeoutSignal))
       return true
     } catch (error) {
-      if (timedOut.aborted && error === timedOut.reason) return false
+      if (timeoutSignal.aborted && error === timeoutSignal.reason) return false
       throw error
     }
   }
 
   /** Retries while the cluster is unavailable, until the wait times out. */
-  async #retry<Result>(run: (signal: AbortSignal) => Promise<Result>, signal: AbortSignal): Promise<Result> {
+  async #retryDuringOutage<Result>(
+    run: (signal: AbortSignal) => Promise<Result>,
+    signal: AbortSignal,
+  ): Promise<Result> {
     for (;;) {
       signal.throwIfAborted()
       try {

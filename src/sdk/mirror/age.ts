@@ -16,7 +16,7 @@ type Confirmation = { readonly time: Instant; readonly revision: number }
 
 const maxPendingConfirmations = 8
 
-export function now(): Instant {
+export function currentInstant(): Instant {
   return { monotonic: performance.now(), wall: Date.now() }
 }
 
@@ -24,8 +24,8 @@ function millisecondsSince({ monotonic, wall }: Instant): number {
   return Math.max(performance.now() - monotonic, Date.now() - wall)
 }
 
-export class Age {
-  #lastCurrentAt = now()
+export class MirrorAge {
+  #lastCurrentAt = currentInstant()
   /** The linearizable reads whose revision the mirror has not reached yet, oldest first. */
   #pendingConfirmations: Confirmation[] = []
 
@@ -38,8 +38,8 @@ export class Age {
    * behind.
    */
   get behindMs(): number {
-    const [oldest] = this.#pendingConfirmations
-    return oldest === undefined ? 0 : millisecondsSince(oldest.time)
+    const [oldestConfirmation] = this.#pendingConfirmations
+    return oldestConfirmation === undefined ? 0 : millisecondsSince(oldestConfirmation.time)
   }
 
   /**

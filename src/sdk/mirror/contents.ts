@@ -11,9 +11,9 @@ const overheadBytesPerKey = 200
  * Converts an entry to a mirror's value. `key` lacks the prefix. Throws or rejects for a value that the
  * mirror must not show.
  */
-export type Decode<Value> = (entry: Entry, key: string) => Value | Promise<Value>
+export type DecodeEntry<Value> = (entry: Entry, key: string) => Value | Promise<Value>
 
-type Row<Value> = {
+type DecodedEntry<Value> = {
   readonly type: 'set'
   readonly entry: Entry
   readonly value: Value
@@ -21,7 +21,7 @@ type Row<Value> = {
 }
 
 type StagedChange<Value> =
-  | Row<Value>
+  | DecodedEntry<Value>
   | { readonly type: 'invalid'; readonly error: unknown; readonly bytes: number }
   | { readonly type: 'delete' | 'expire'; readonly bytes: 0 }
 
@@ -31,18 +31,18 @@ type CommitResult<Value> = {
   readonly errors: readonly unknown[]
 }
 
-export class Contents<Value> {
+export class MirrorContents<Value> {
   readonly #values: Map<string, Value>
-  readonly #decode: Decode<Value>
+  readonly #decode: DecodeEntry<Value>
   readonly #maxBytes: number
-  readonly #rows = new Map<string, Row<Value>>()
-  #bytes = 0
+  readonly #visibleRows = new Map<string, DecodedEntry<Value>>()
+  #visibleBytes = 0
   readonly #stagedChanges = new Map<string, StagedChange<Value>>()
   #stagedBytes = 0
   #isLoading = true
 
   /** `values` is the map that the application reads through the mirror. Only `commit` changes it. */
-  constructor(values: Map<string, Value>, decode: Decode<Value>, maxBytes: number) {
+  constructor(values: Map<string, Value>, decode: DecodeEntry<Value>, maxBytes: number) {
     this.#values = values
     this.#decode = decode
     this.#maxBytes = maxBytes
@@ -68,18 +68,18 @@ export class Contents<Value> {
 
   /** Stages a new value. Rejects with `result-too-large` if the staged values alone exceed `maxBytes`. */
   async stageEntry(key: string, entry: Entry): Promise<void> {
-    const visibleRow = this.#rows.get(key)
-    const bytes = overheadBytesPerKey + utf8Length(entry.key) + entry.value.length
-    let staged: StagedChange<Value>
+    const visibleRow = this.#visibleRows.get(key)
+    const entryBytes = overheadBytesPerKey + utf8Length(entry.key) + entry.value.length
+    let stagedChange: StagedChange<Value>
     try {
       const isAlreadyVisible = visibleRow !== undefined && isSameEntry(visibleRow.entry, entry)
-      staged = isAlreadyVisible
+      stagedChange = isAlreadyVisible
         ? visibleRow
-        : { type: 'set', entry, value: await this.#decode(entry, key), bytes }
+        : { type: 'set', entry, value: await this.#decode(entry, key), bytes: entryBytes }
     } catch (error) {
-      staged = { type: 'invalid', error, bytes }
+      stagedChange = { type: 'invalid', error, bytes: entryBytes }
     }
-    this.#stageChange(key, staged)
+    this.#stageChange(key, stagedChange)
     this.#checkSize(this.#stagedBytes)
   }
 
@@ -87,7 +87,7 @@ export class Contents<Value> {
     this.#stageChange(key, { type, bytes: 0 })
     // If the key is not visible in the mirror, there is nothing to remove. So its staged change is dropped,
     // and subscribers hear of no deletion.
-    if (!this.#rows.has(key)) this.#stagedChanges.delete(key)
+    if (!this.#visibleRows.has(key)) this.#stagedChanges.delete(key)
   }
 
   /**
@@ -96,48 +96,50 @@ export class Contents<Value> {
    */
   commit(): CommitResult<Value> {
     if (this.#isLoading) {
-      for (const key of this.#rows.keys()) if (!this.#stagedChanges.has(key)) this.stageRemoval(key, 'delete')
+      for (const key of this.#visibleRows.keys())
+        if (!this.#stagedChanges.has(key)) this.stageRemoval(key, 'delete')
     }
-    let bytes = this.#bytes
-    for (const [key, staged] of this.#stagedChanges) {
-      if (staged.type !== 'invalid') bytes += staged.bytes - (this.#rows.get(key)?.bytes ?? 0)
+    let bytesAfterCommit = this.#visibleBytes
+    for (const [key, stagedChange] of this.#stagedChanges) {
+      if (stagedChange.type !== 'invalid')
+        bytesAfterCommit += stagedChange.bytes - (this.#visibleRows.get(key)?.bytes ?? 0)
     }
-    this.#checkSize(bytes)
+    this.#checkSize(bytesAfterCommit)
     const changes: MirrorChange<Value>[] = []
     const errors: unknown[] = []
-    for (const [key, staged] of this.#stagedChanges) {
-      const visibleRow = this.#rows.get(key)
-      if (staged.type === 'invalid') errors.push(staged.error)
-      else if (staged.type === 'set') {
-        if (staged === visibleRow) continue
-        this.#rows.set(key, staged)
-        this.#values.set(key, staged.value)
-        changes.push({ type: 'set', key, value: staged.value, previous: visibleRow?.value })
+    for (const [key, stagedChange] of this.#stagedChanges) {
+      const visibleRow = this.#visibleRows.get(key)
+      if (stagedChange.type === 'invalid') errors.push(stagedChange.error)
+      else if (stagedChange.type === 'set') {
+        if (stagedChange === visibleRow) continue
+        this.#visibleRows.set(key, stagedChange)
+        this.#values.set(key, stagedChange.value)
+        changes.push({ type: 'set', key, value: stagedChange.value, previous: visibleRow?.value })
       } else if (visibleRow !== undefined) {
-        this.#rows.delete(key)
+        this.#visibleRows.delete(key)
         this.#values.delete(key)
-        changes.push({ type: staged.type, key, value: undefined, previous: visibleRow.value })
+        changes.push({ type: stagedChange.type, key, value: undefined, previous: visibleRow.value })
       }
     }
-    this.#bytes = bytes
+    this.#visibleBytes = bytesAfterCommit
     this.#stagedChanges.clear()
     this.#stagedBytes = 0
     this.#isLoading = false
     return { changes, errors }
   }
 
-  #stageChange(key: string, staged: StagedChange<Value>): void {
-    this.#stagedBytes += staged.bytes - (this.#stagedChanges.get(key)?.bytes ?? 0)
-    this.#stagedChanges.set(key, staged)
+  #stageChange(key: string, stagedChange: StagedChange<Value>): void {
+    this.#stagedBytes += stagedChange.bytes - (this.#stagedChanges.get(key)?.bytes ?? 0)
+    this.#stagedChanges.set(key, stagedChange)
   }
 
-  #checkSize(actual: number): void {
+  #checkSize(neededBytes: number): void {
     const limit = this.#maxBytes
-    if (actual <= limit) return
+    if (neededBytes <= limit) return
     throw new TrivetError(
       'result-too-large',
       `The keys of the mirror need more than its maxBytes of ${limit}; raise maxBytes, or mirror a longer prefix`,
-      { field: 'maxBytes', limit, actual },
+      { field: 'maxBytes', limit, actual: neededBytes },
     )
   }
 }
@@ -151,12 +153,12 @@ function isSameEntry(one: Entry, other: Entry): boolean {
     one.revision === other.revision &&
     one.contentType === other.contentType &&
     one.value.length === other.value.length &&
-    one.value.every((byte, at) => byte === other.value[at])
+    one.value.every((byte, index) => byte === other.value[index])
   )
 }
 
-const encoder = new TextEncoder()
+const utf8Encoder = new TextEncoder()
 
 function utf8Length(text: string): number {
-  return /[^\0-\x7f]/.test(text) ? encoder.encode(text).length : text.length
+  return /[^\0-\x7f]/.test(text) ? utf8Encoder.encode(text).length : text.length
 }

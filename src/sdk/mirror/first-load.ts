@@ -4,14 +4,14 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { type Duration, toMilliseconds } from '../duration.ts'
 import { isTransient } from '../failures.ts'
-import type { Reporter } from '../recovery.ts'
+import type { ErrorReporter } from '../recovery.ts'
 import { withResolvers } from '../runtime.ts'
 
 /**
  * A load counts as stalled if it makes no progress for this time plus the client's timeout. A watch gives up
  * a silent stream after 12 s, so this leaves time to try two nodes.
  */
-const stallMs = 25_000
+const stallThresholdMs = 25_000
 
 const checkIntervalMs = 250
 /**
@@ -20,19 +20,19 @@ const checkIntervalMs = 250
  */
 const busyThresholdMs = 100
 
-type Options = {
+type FirstLoadOptions = {
   readonly subject: string
   readonly wait: Duration | undefined
   /** The client's timeout for one call. */
   readonly timeoutMs: number
 }
 
-export class FirstLoad {
-  readonly #outcome = withResolvers<void>()
+export class FirstLoadMonitor {
+  readonly #loadResult = withResolvers<void>()
   readonly #subject: string
-  readonly #reporter: Reporter
+  readonly #reporter: ErrorReporter
   readonly #waitsThroughOutages: boolean
-  readonly #stallMs: number
+  readonly #stallThresholdMs: number
   readonly #waitMs: number
   #timer: ReturnType<typeof setTimeout> | undefined
   /**
@@ -49,22 +49,23 @@ export class FirstLoad {
   #outageError: unknown
 
   /** Throws `invalid-request` for an invalid `wait`. */
-  constructor({ subject, wait, timeoutMs }: Options, reporter: Reporter) {
+  constructor({ subject, wait, timeoutMs }: FirstLoadOptions, reporter: ErrorReporter) {
     this.#subject = subject
     this.#reporter = reporter
     this.#waitsThroughOutages = wait !== undefined
-    this.#stallMs = stallMs + timeoutMs
-    this.#waitMs = wait === Number.POSITIVE_INFINITY ? wait : toMilliseconds(wait ?? this.#stallMs, 'wait')
+    this.#stallThresholdMs = stallThresholdMs + timeoutMs
+    this.#waitMs =
+      wait === Number.POSITIVE_INFINITY ? wait : toMilliseconds(wait ?? this.#stallThresholdMs, 'wait')
     this.#checkProgress()
   }
 
   get ended(): Promise<void> {
-    return this.#outcome.promise
+    return this.#loadResult.promise
   }
 
-  recordProgress(keys: number): void {
-    if (keys <= this.#maxLoadedKeys) return
-    this.#maxLoadedKeys = keys
+  recordProgress(loadedKeyCount: number): void {
+    if (loadedKeyCount <= this.#maxLoadedKeys) return
+    this.#maxLoadedKeys = loadedKeyCount
     this.#lastProgressAt = performance.now()
     this.#outageError = undefined
   }
@@ -84,12 +85,12 @@ export class FirstLoad {
 
   succeed(): void {
     clearTimeout(this.#timer)
-    this.#outcome.resolve()
+    this.#loadResult.resolve()
   }
 
   fail(error: unknown): void {
     clearTimeout(this.#timer)
-    this.#outcome.reject(error)
+    this.#loadResult.reject(error)
   }
 
   get #isTimerLate(): boolean {
@@ -103,14 +104,14 @@ export class FirstLoad {
       this.fail(this.#stallError(this.#waitMs))
       return
     }
-    if (idleMs >= this.#stallMs && this.#outageError === undefined)
-      this.#reporter.reportOnce(this.#stallError(this.#stallMs))
+    if (idleMs >= this.#stallThresholdMs && this.#outageError === undefined)
+      this.#reporter.reportOnce(this.#stallError(this.#stallThresholdMs))
     const delayMs = Math.min(Math.ceil(this.#waitMs - idleMs), checkIntervalMs)
     this.#nextCheckAt = performance.now() + delayMs
     this.#timer = setTimeout(() => this.#checkProgress(), delayMs)
   }
 
-  #stallError(limit: number): TrivetError {
+  #stallError(limitMs: number): TrivetError {
     const cause = this.#outageError
     const reasonText =
       cause instanceof Error
@@ -118,8 +119,8 @@ export class FirstLoad {
         : 'unless the cluster is down or overloaded, a proxy probably buffers or cuts streams, so let it pass text/event-stream at once'
     return new TrivetError(
       'deadline-exceeded',
-      `The first load of ${this.#subject} made no progress for ${limit} ms, after ${this.#maxLoadedKeys} keys: ${reasonText}`,
-      { field: 'wait', limit, cause },
+      `The first load of ${this.#subject} made no progress for ${limitMs} ms, after ${this.#maxLoadedKeys} keys: ${reasonText}`,
+      { field: 'wait', limit: limitMs, cause },
     )
   }
 }

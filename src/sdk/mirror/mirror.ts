@@ -8,24 +8,24 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Backend, RefreshWatch } from '../backend.ts'
-import { withReaders } from '../entry.ts'
+import { withValueReaders } from '../entry.ts'
 import { isTransient, isTrivetError } from '../failures.ts'
 import { checkRevision, checkUnicode } from '../operations.ts'
 import { checkOptions } from '../options.ts'
-import { clusterBehindError, Reporter } from '../recovery.ts'
+import { clusterBehindError, ErrorReporter } from '../recovery.ts'
 import { withResolvers } from '../runtime.ts'
 import { Scope } from '../scope.ts'
 import { abortable, sleep } from '../transport/sleep.ts'
 import type { CallOptions, Entry, WatchEvent } from '../types.ts'
-import { Age, type Instant, now } from './age.ts'
-import { Contents, type Decode } from './contents.ts'
-import { FirstLoad } from './first-load.ts'
+import { currentInstant, type Instant, MirrorAge } from './age.ts'
+import { type DecodeEntry, MirrorContents } from './contents.ts'
+import { FirstLoadMonitor } from './first-load.ts'
 import type { Mirror, MirrorChange, MirrorOptions } from './types.ts'
 
 const defaultMaxBytes = 64 * 1024 * 1024
 
 /** The pause between two reads of the cluster's revision. */
-const confirmIntervalMs = 2000
+const revisionCheckIntervalMs = 2000
 
 /**
  * If the mirror is behind the cluster for longer than this, it reopens its watch. A healthy stream reports
@@ -52,7 +52,10 @@ type MirroredStore = { readonly backend: Backend; readonly store: string; readon
  * `decode` converts an entry to a value. `hides` gets the full key, and returns true for keys that the mirror
  * leaves out.
  */
-export type MirrorView<Value> = { readonly decode: Decode<Value>; readonly hides?: (key: string) => boolean }
+export type MirrorView<Value> = {
+  readonly decode: DecodeEntry<Value>
+  readonly hides?: (key: string) => boolean
+}
 
 type Listener<Value> = (changes: readonly MirrorChange<Value>[]) => unknown
 
@@ -60,12 +63,12 @@ type RevisionWaiter = { readonly revision: number; readonly resolve: () => void 
 
 /** See `Store.mirror`. */
 export async function openMirror<Value>(
-  source: MirroredStore,
+  mirroredStore: MirroredStore,
   view: MirrorView<Value>,
   options: MirrorOptions,
 ): Promise<Mirror<Value>> {
   options.signal?.throwIfAborted()
-  const mirror = new StoreMirror(source, view, options)
+  const mirror = new StoreMirror(mirroredStore, view, options)
   try {
     await abortable(mirror.loaded, options.signal)
   } catch (error) {
@@ -76,26 +79,26 @@ export async function openMirror<Value>(
 }
 
 class StoreMirror<Value> implements Mirror<Value> {
-  readonly #source: MirroredStore
+  readonly #mirroredStore: MirroredStore
   readonly #prefix: string
   readonly #hidesKey: MirrorView<Value>['hides']
   readonly #rejectsInvalid: boolean
-  readonly #reporter: Reporter
+  readonly #reporter: ErrorReporter
   readonly #scope: Scope
   readonly #values = new Map<string, Value>()
-  readonly #contents: Contents<Value>
-  readonly #age = new Age()
-  readonly #firstLoad: FirstLoad
+  readonly #contents: MirrorContents<Value>
+  readonly #age = new MirrorAge()
+  readonly #firstLoad: FirstLoadMonitor
   /** Each listener is wrapped in an object, so that one function can subscribe twice. */
   readonly #subscribers = new Set<{ readonly listener: Listener<Value> }>()
-  readonly #waiters = new Set<RevisionWaiter>()
+  readonly #revisionWaiters = new Set<RevisionWaiter>()
   /** The revision whose state the mirror shows, or -1 until the first load has finished. */
   #revision = -1
   #snapshot: ReadonlyMap<string, Value> | undefined
   #refreshWatch: RefreshWatch | undefined
-  #pauseMs: number = backoffMs.min
+  #retryPauseMs: number = backoffMs.min
 
-  constructor(source: MirroredStore, { decode, hides }: MirrorView<Value>, options: MirrorOptions) {
+  constructor(mirroredStore: MirroredStore, { decode, hides }: MirrorView<Value>, options: MirrorOptions) {
     const {
       prefix = '',
       maxBytes = defaultMaxBytes,
@@ -103,20 +106,20 @@ class StoreMirror<Value> implements Mirror<Value> {
       wait,
       rejectInvalid,
     } = checkMirrorOptions(options)
-    this.#source = source
+    this.#mirroredStore = mirroredStore
     this.#prefix = prefix
     this.#hidesKey = hides
     this.#rejectsInvalid = rejectInvalid === true
-    const subject = `the mirror of ${JSON.stringify(prefix)} in ${source.store}`
-    this.#reporter = new Reporter(subject, onError)
-    this.#firstLoad = new FirstLoad(
-      { subject, wait, timeoutMs: source.backend.client.timeoutMs },
+    const subject = `the mirror of ${JSON.stringify(prefix)} in ${mirroredStore.store}`
+    this.#reporter = new ErrorReporter(subject, onError)
+    this.#firstLoad = new FirstLoadMonitor(
+      { subject, wait, timeoutMs: mirroredStore.backend.client.timeoutMs },
       this.#reporter,
     )
-    this.#scope = new Scope(source.owner)
-    this.#contents = new Contents(this.#values, decode, maxBytes)
-    for (const task of [this.#watchUntilClosed(), this.#confirmAgeUntilClosed()])
-      task.catch((error) => this.#firstLoad.fail(error))
+    this.#scope = new Scope(mirroredStore.owner)
+    this.#contents = new MirrorContents(this.#values, decode, maxBytes)
+    for (const backgroundLoop of [this.#watchUntilClosed(), this.#confirmAgeUntilClosed()])
+      backgroundLoop.catch((error) => this.#firstLoad.fail(error))
   }
 
   get loaded(): Promise<void> {
@@ -174,13 +177,13 @@ class StoreMirror<Value> implements Mirror<Value> {
     if (revision <= this.#revision) return
     const { promise, resolve } = withResolvers<void>()
     const waiter = { revision, resolve }
-    this.#waiters.add(waiter)
-    const timers = refreshDelaysMs.map((delay) => setTimeout(() => this.#refreshWatch?.(), delay))
+    this.#revisionWaiters.add(waiter)
+    const timers = refreshDelaysMs.map((delayMs) => setTimeout(() => this.#refreshWatch?.(), delayMs))
     try {
       await abortable(abortable(promise, this.#scope.signal), options.signal)
     } finally {
       for (const timer of timers) clearTimeout(timer)
-      this.#waiters.delete(waiter)
+      this.#revisionWaiters.delete(waiter)
       // Settling the promise removes the listener that `abortable` has added to the scope's signal.
       resolve()
     }
@@ -203,17 +206,17 @@ class StoreMirror<Value> implements Mirror<Value> {
       } catch (error) {
         if (signal.aborted || (this.#revision < 0 && !this.#firstLoad.continuesAfter(error))) throw error
         this.#beginLoad()
-        this.#reportOnce(error)
+        this.#reportUnlessOutage(error)
         const isTooLarge = isTrivetError(error) && error.field === 'maxBytes'
-        this.#pauseMs = Math.min(this.#pauseMs * 2, isTooLarge ? backoffMs.tooLarge : backoffMs.max)
+        this.#retryPauseMs = Math.min(this.#retryPauseMs * 2, isTooLarge ? backoffMs.tooLarge : backoffMs.max)
       }
-      await sleep(this.#pauseMs * (0.5 + Math.random() / 2), signal)
+      await sleep(this.#retryPauseMs * (0.5 + Math.random() / 2), signal)
     }
   }
 
   async #watch(signal: AbortSignal): Promise<void> {
-    const { backend, store } = this.#source
-    const watchStartedAt = now()
+    const { backend, store } = this.#mirroredStore
+    const watchStartedAt = currentInstant()
     const events = backend.watch(store, { prefix: this.#prefix, snapshot: true, signal }, (refresh) => {
       this.#refreshWatch = refresh
     })
@@ -224,7 +227,7 @@ class StoreMirror<Value> implements Mirror<Value> {
       }
       if (event.type !== 'progress' && this.#hidesKey?.(event.key) !== true) {
         const key = event.key.slice(this.#prefix.length)
-        if (event.type === 'set') await this.#contents.stageEntry(key, entryOf(event))
+        if (event.type === 'set') await this.#contents.stageEntry(key, entryOfEvent(event))
         else this.#contents.stageRemoval(key, event.type)
       }
       if (this.#revision < 0) this.#firstLoad.recordProgress(this.#contents.stagedKeys)
@@ -245,7 +248,7 @@ class StoreMirror<Value> implements Mirror<Value> {
     if (revision < this.#revision) {
       // A lower revision means that the cluster was lost and bootstrapped again. The mirror keeps showing its
       // old state, because the new cluster is probably empty until its restore.
-      this.#reportOnce(clusterBehindError('mirror', this.#revision))
+      this.#reportUnlessOutage(clusterBehindError('mirror', this.#revision))
       return
     }
     const { isLoading } = this.#contents
@@ -256,14 +259,14 @@ class StoreMirror<Value> implements Mirror<Value> {
     if (isLoading) {
       // A snapshot is a linearizable read, so the mirror was current when the watch began.
       this.#age.add({ time: watchStartedAt, revision })
-      this.#pauseMs = backoffMs.min
+      this.#retryPauseMs = backoffMs.min
       this.#reporter.resetReported()
       this.#firstLoad.succeed()
     }
     this.#age.recordRevision(revision)
     for (const error of errors) this.#reporter.report(error)
     if (changes.length > 0) this.#notifySubscribers(changes)
-    for (const waiter of this.#waiters) if (waiter.revision <= revision) waiter.resolve()
+    for (const waiter of this.#revisionWaiters) if (waiter.revision <= revision) waiter.resolve()
   }
 
   #notifySubscribers(changes: readonly MirrorChange<Value>[]): void {
@@ -277,12 +280,12 @@ class StoreMirror<Value> implements Mirror<Value> {
    * Reads the cluster's revision regularly, to confirm the mirror's `age`. Rejects when the mirror is closed.
    */
   async #confirmAgeUntilClosed(): Promise<never> {
-    const { backend, store } = this.#source
+    const { backend, store } = this.#mirroredStore
     const { signal } = this.#scope
     for (;;) {
-      await sleep(confirmIntervalMs * (0.75 + Math.random() / 4), signal)
+      await sleep(revisionCheckIntervalMs * (0.75 + Math.random() / 4), signal)
       if (this.#contents.isLoading) continue
-      const time = now()
+      const readStartedAt = currentInstant()
       const revisionBeforeRead = this.#revision
       try {
         const revision = await backend.revision(store, { signal })
@@ -290,29 +293,35 @@ class StoreMirror<Value> implements Mirror<Value> {
         // gone backwards. A lower revision comes from a new cluster that has replaced the mirrored one.
         if (revision < revisionBeforeRead || this.#contents.isLoading) continue
         this.#reporter.resetReported()
-        this.#age.add({ time, revision })
+        this.#age.add({ time: readStartedAt, revision })
         this.#age.recordRevision(this.#revision)
         if (this.#age.behindMs > maxBehindMs) this.#refreshWatch?.()
       } catch (error) {
         signal.throwIfAborted()
-        this.#reportOnce(error)
+        this.#reportUnlessOutage(error)
       }
     }
   }
 
-  #reportOnce(error: unknown): void {
+  #reportUnlessOutage(error: unknown): void {
     if (!isTransient(error)) this.#reporter.reportOnce(error)
   }
 }
 
-function entryOf({
+function entryOfEvent({
   key,
   value,
   revision,
   contentType,
   expires,
 }: Extract<WatchEvent, { type: 'set' }>): Entry {
-  return withReaders({ key, value, revision, contentType, ...(expires === undefined ? {} : { expires }) })
+  return withValueReaders({
+    key,
+    value,
+    revision,
+    contentType,
+    ...(expires === undefined ? {} : { expires }),
+  })
 }
 
 function checkMirrorOptions(options: MirrorOptions): MirrorOptions {

@@ -4,11 +4,11 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Backend, BackendClient } from '../backend.ts'
 import { isTrivetError } from '../failures.ts'
-import { handleOf } from '../operations.ts'
+import { storeHandleByOperation } from '../operations.ts'
 import type { CallOptions } from '../types.ts'
 
 /** The backend of each store handle. */
-export const backendOf = new WeakMap<object, Backend>()
+export const backendByStoreHandle = new WeakMap<object, Backend>()
 
 /** For each client, the other clients that are known to use the same cluster. */
 const sameClusterClients = new WeakMap<BackendClient, WeakSet<BackendClient>>()
@@ -20,29 +20,31 @@ const sameClusterClients = new WeakMap<BackendClient, WeakSet<BackendClient>>()
  */
 export function requireSameCluster(
   backend: Backend,
-  parts: readonly { readonly store: string }[],
+  operationsAndConditions: readonly { readonly store: string }[],
   options: CallOptions,
 ): Promise<unknown> | undefined {
-  const comparisons = new Map<BackendClient, Promise<void>>()
-  for (const part of parts) {
-    const otherBackend = backendOf.get(handleOf.get(part) ?? part)
+  const clusterCheckByClient = new Map<BackendClient, Promise<void>>()
+  for (const operationOrCondition of operationsAndConditions) {
+    const otherBackend = backendByStoreHandle.get(
+      storeHandleByOperation.get(operationOrCondition) ?? operationOrCondition,
+    )
     if (
       otherBackend === undefined ||
       isKnownSameCluster(backend.client, otherBackend.client) ||
-      comparisons.has(otherBackend.client)
+      clusterCheckByClient.has(otherBackend.client)
     )
       continue
-    comparisons.set(
+    clusterCheckByClient.set(
       otherBackend.client,
-      compareClusterIds(backend, { other: otherBackend, store: part.store }, options),
+      compareClusterIds(backend, { other: otherBackend, store: operationOrCondition.store }, options),
     )
   }
-  return comparisons.size === 0 ? undefined : Promise.all(comparisons.values())
+  return clusterCheckByClient.size === 0 ? undefined : Promise.all(clusterCheckByClient.values())
 }
 
-function isKnownSameCluster(own: BackendClient, otherClient: BackendClient): boolean {
-  if (own === otherClient || sameClusterClients.get(own)?.has(otherClient) === true) return true
-  return otherClient.givenEndpoints.some((endpoint) => own.givenEndpoints.includes(endpoint))
+function isKnownSameCluster(ownClient: BackendClient, otherClient: BackendClient): boolean {
+  if (ownClient === otherClient || sameClusterClients.get(ownClient)?.has(otherClient) === true) return true
+  return otherClient.givenEndpoints.some((endpoint) => ownClient.givenEndpoints.includes(endpoint))
 }
 
 async function compareClusterIds(
@@ -50,19 +52,19 @@ async function compareClusterIds(
   { other: otherBackend, store }: { readonly other: Backend; readonly store: string },
   options: CallOptions,
 ): Promise<void> {
-  const [own, theirs] = await Promise.allSettled([
+  const [ownClusterId, otherClusterId] = await Promise.allSettled([
     backend.clusterId(options),
     otherBackend.clusterId(options),
   ])
-  if (own.status === 'rejected') throw own.reason
-  if (theirs.status === 'fulfilled' && theirs.value === own.value) {
+  if (ownClusterId.status === 'rejected') throw ownClusterId.reason
+  if (otherClusterId.status === 'fulfilled' && otherClusterId.value === ownClusterId.value) {
     sameClusterClients.set(
       backend.client,
       (sameClusterClients.get(backend.client) ?? new WeakSet()).add(otherBackend.client),
     )
     return
   }
-  const cause: unknown = theirs.status === 'rejected' ? theirs.reason : undefined
+  const cause: unknown = otherClusterId.status === 'rejected' ? otherClusterId.reason : undefined
   if (cause !== undefined && !isTrivetError(cause)) throw cause
   const handleDescription =
     cause === undefined ? 'of another cluster' : 'whose cluster could not be identified'

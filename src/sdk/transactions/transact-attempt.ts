@@ -4,7 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { Backend } from '../backend.ts'
 import { keyId } from '../conflicts.ts'
-import { withReaders } from '../entry.ts'
+import { withValueReaders } from '../entry.ts'
 import {
   check,
   type DeleteOperation,
@@ -13,30 +13,33 @@ import {
   type SetOperation,
   type TransactionCondition,
 } from '../operations.ts'
-import type { BareEntry } from '../results.ts'
+import type { EntryWithoutReaders } from '../results.ts'
 import { abortable } from '../transport/sleep.ts'
 import type { CallOptions, Entry } from '../types.ts'
 import { asContender } from '../write-order.ts'
 import { requireSameCluster } from './same-cluster.ts'
 
 /** Entries of one revision, by `keyId`. */
-type Snapshot = ReadonlyMap<string, BareEntry | undefined>
+type PrefetchedEntries = ReadonlyMap<string, EntryWithoutReaders | undefined>
 
 /**
  * Prefetches the keys that the previous attempt has read, in one request and at one revision. The next
  * attempt then need not read them one by one. If that attempt writes nothing and reads only these keys, it
  * cannot have a conflict.
  */
-export async function readAtOneRevision(
+export async function prefetchAtOneRevision(
   backend: Backend,
-  gets: readonly GetOperation[],
+  getOperations: readonly GetOperation[],
   signal: AbortSignal,
-): Promise<Snapshot> {
-  if (gets.length < 2) return new Map()
+): Promise<PrefetchedEntries> {
+  if (getOperations.length < 2) return new Map()
   try {
-    const { results } = await backend.transact({ conditions: [], onSuccess: gets, onFailure: [] }, { signal })
+    const { results } = await backend.transact(
+      { conditions: [], onSuccess: getOperations, onFailure: [] },
+      { signal },
+    )
     const entries = results.map((result) => (result.op === 'get' ? result.entry : undefined))
-    return new Map(gets.map((get, at) => [keyId(get), entries[at]]))
+    return new Map(getOperations.map((getOperation, index) => [keyId(getOperation), entries[index]]))
   } catch (error) {
     // If the values are too large for one response, nothing is prefetched, and the attempt reads each key by
     // itself.
@@ -45,34 +48,34 @@ export async function readAtOneRevision(
   }
 }
 
-type Write = SetOperation | DeleteOperation | IncrementOperation
+type WriteOperation = SetOperation | DeleteOperation | IncrementOperation
 
 /**
  * A write that waits for the commit. For a set on a typed store, `text` is the JSON to store. `text` is a
  * promise, because a schema may be async.
  */
-type PendingWrite = { readonly write: Write; readonly text?: Promise<string> | undefined }
+type PendingWrite = { readonly write: WriteOperation; readonly text?: Promise<string> | undefined }
 
 type AttemptOptions = {
   readonly signal: AbortSignal
-  readonly snapshot: Snapshot
+  readonly snapshot: PrefetchedEntries
   readonly fence: readonly TransactionCondition[]
 }
 
 /** The reads and buffered writes of one attempt. The keys of all maps are `keyId`s. */
-export class Attempt {
+export class TransactionAttempt {
   readonly #backend: Backend
   readonly #signal: AbortSignal
-  readonly #snapshot: Snapshot
-  readonly #fence: readonly TransactionCondition[]
-  readonly #readRequests = new Map<string, Promise<BareEntry | undefined>>()
+  readonly #prefetchedEntries: PrefetchedEntries
+  readonly #fenceConditions: readonly TransactionCondition[]
+  readonly #readRequests = new Map<string, Promise<EntryWithoutReaders | undefined>>()
   /** The revision of each key whose read has returned. A missing key has the revision 0. */
   readonly #completedReads = new Map<string, { readonly get: GetOperation; readonly revision: number }>()
   /**
    * The buffered writes of each key, in order. A set or delete usually replaces the earlier writes of its
    * key, so a key has several writes only if one of them is an increment.
    */
-  readonly #writes = new Map<string, readonly PendingWrite[]>()
+  readonly #writesByKey = new Map<string, readonly PendingWrite[]>()
   #writeCount = 0
   /**
    * For every set on a typed store, the promise of its validated JSON. A set is included even if a later
@@ -83,7 +86,7 @@ export class Attempt {
    * Every write that the function has made, including those that later writes have replaced. `finish` checks
    * that none of them uses a store handle of another cluster.
    */
-  readonly #allWrites: Write[] = []
+  readonly #allWrites: WriteOperation[] = []
   /**
    * The latest check that a read's store handle belongs to this cluster. Each check waits for the previous
    * one. So when several reads use the same foreign client, the first check fetches its cluster id, and the
@@ -97,19 +100,19 @@ export class Attempt {
   constructor(backend: Backend, { signal, snapshot, fence }: AttemptOptions) {
     this.#backend = backend
     this.#signal = signal
-    this.#snapshot = snapshot
-    this.#fence = fence
+    this.#prefetchedEntries = snapshot
+    this.#fenceConditions = fence
   }
 
   get reads(): readonly GetOperation[] {
-    return Array.from(this.#completedReads.values(), ({ get }) => get)
+    return Array.from(this.#completedReads.values(), ({ get: getOperation }) => getOperation)
   }
 
   /**
    * The error that says that the transaction's function has returned without awaiting all its calls.
    * Undefined if no such call was detected.
    */
-  get misuse(): TrivetError | undefined {
+  get missingAwaitError(): TrivetError | undefined {
     return this.#missingAwaitError
   }
 
@@ -120,7 +123,7 @@ export class Attempt {
    */
   get contendedKey(): string {
     const readKeyIds = [...this.#completedReads.keys()].sort()
-    return readKeyIds.find((id) => this.#writes.has(id)) ?? readKeyIds[0] ?? ''
+    return readKeyIds.find((id) => this.#writesByKey.has(id)) ?? readKeyIds[0] ?? ''
   }
 
   /** Counts a read as in flight until it settles, so that `finish` can detect a read that was not awaited. */
@@ -131,31 +134,33 @@ export class Attempt {
     })
   }
 
-  async read(get: GetOperation): Promise<Entry | undefined> {
+  async read(getOperation: GetOperation): Promise<Entry | undefined> {
     this.#checkOpen()
-    const id = keyId(get)
-    const ownWrites = this.#writes.get(id) ?? []
-    const checkSameCluster = () => requireSameCluster(this.#backend, [get], { signal: this.#signal })
+    const id = keyId(getOperation)
+    const ownWrites = this.#writesByKey.get(id) ?? []
+    const checkSameCluster = () => requireSameCluster(this.#backend, [getOperation], { signal: this.#signal })
     this.#clusterCheck = this.#clusterCheck?.then(checkSameCluster) ?? checkSameCluster()
     if (this.#clusterCheck !== undefined) await this.#clusterCheck
     let entry =
-      (ownWrites[0]?.write.op ?? 'increment') === 'increment' ? await this.#readOnce(id, get) : undefined
-    for (const pending of ownWrites) entry = applyWrite(entry, await resolveWrite(pending))
+      (ownWrites[0]?.write.op ?? 'increment') === 'increment'
+        ? await this.#readOnce(id, getOperation)
+        : undefined
+    for (const pendingWrite of ownWrites) entry = applyWrite(entry, await withEncodedValue(pendingWrite))
     // The value is copied, because the function may change the bytes and then read the key again.
-    return entry && withReaders({ ...entry, value: entry.value.slice() })
+    return entry && withValueReaders({ ...entry, value: entry.value.slice() })
   }
 
   /**
    * Buffers a write until the commit. For a set on a typed store, `encode` validates the value and returns
    * its JSON. The attempt fails if `encode` rejects.
    */
-  write(write: Write, encode?: () => Promise<string>): void {
+  write(write: WriteOperation, encode?: () => Promise<string>): void {
     this.#checkOpen()
     const id = keyId(write)
-    const earlierWrites = this.#writes.get(id) ?? []
+    const earlierWrites = this.#writesByKey.get(id) ?? []
     const { kept, last } = mergeWrites(earlierWrites, write)
     const newWriteCount = this.#writeCount - earlierWrites.length + kept.length + 1
-    checkCount(newWriteCount, 'write', operationLimits.operations)
+    checkKeyCount(newWriteCount, 'write', operationLimits.operations)
     const text = encode?.()
     if (text !== undefined) {
       // If the value is invalid, `finish` reports that later. The empty handler keeps the runtime from
@@ -165,7 +170,7 @@ export class Attempt {
     }
     this.#allWrites.push(write)
     this.#writeCount = newWriteCount
-    this.#writes.set(id, [...kept, { write: last, text }])
+    this.#writesByKey.set(id, [...kept, { write: last, text }])
   }
 
   /**
@@ -182,7 +187,7 @@ export class Attempt {
 
   discardWrites(): void {
     this.#isOpen = false
-    this.#writes.clear()
+    this.#writesByKey.clear()
   }
 
   /**
@@ -191,37 +196,46 @@ export class Attempt {
    */
   async commit(options: CallOptions & { readonly needsRevision: boolean }): Promise<number | undefined> {
     const areReadsAtOneRevision =
-      this.#completedReads.size <= 1 || [...this.#completedReads.keys()].every((id) => this.#snapshot.has(id))
-    const isReadOnly = this.#writes.size === 0
-    const isConsistent = isReadOnly && areReadsAtOneRevision
-    if (isConsistent && this.#fence.length === 0 && !options.needsRevision) return 0
-    const readConditions = Array.from(this.#completedReads.values(), ({ get, revision }) =>
-      check.revision(get.store, get.key, revision),
+      this.#completedReads.size <= 1 ||
+      [...this.#completedReads.keys()].every((id) => this.#prefetchedEntries.has(id))
+    const isReadOnly = this.#writesByKey.size === 0
+    const needsNoReadConditions = isReadOnly && areReadsAtOneRevision
+    if (needsNoReadConditions && this.#fenceConditions.length === 0 && !options.needsRevision) return 0
+    const readConditions = Array.from(this.#completedReads.values(), ({ get: getOperation, revision }) =>
+      check.revision(getOperation.store, getOperation.key, revision),
     )
-    const onSuccess = await Promise.all([...this.#writes.values()].flat().map(resolveWrite))
+    const onSuccess = await Promise.all([...this.#writesByKey.values()].flat().map(withEncodedValue))
     if (!isReadOnly && this.#missingAwaitError !== undefined) throw this.#missingAwaitError
     const { succeeded, revision } = await this.#backend.transact(
-      { conditions: [...this.#fence, ...(isConsistent ? [] : readConditions)], onSuccess, onFailure: [] },
+      {
+        conditions: [...this.#fenceConditions, ...(needsNoReadConditions ? [] : readConditions)],
+        onSuccess,
+        onFailure: [],
+      },
       asContender(this.#backend.client.order, { signal: isReadOnly ? this.#signal : options.signal }),
     )
     return succeeded ? revision : undefined
   }
 
-  #readOnce(id: string, get: GetOperation): Promise<BareEntry | undefined> {
+  #readOnce(id: string, getOperation: GetOperation): Promise<EntryWithoutReaders | undefined> {
     let pendingRead = this.#readRequests.get(id)
     if (pendingRead === undefined) {
-      checkCount(this.#readRequests.size + 1, 'read', operationLimits.operations - this.#fence.length)
-      pendingRead = this.#fetch(id, get)
+      checkKeyCount(
+        this.#readRequests.size + 1,
+        'read',
+        operationLimits.operations - this.#fenceConditions.length,
+      )
+      pendingRead = this.#fetchEntry(id, getOperation)
       this.#readRequests.set(id, pendingRead)
     }
     return pendingRead
   }
 
-  async #fetch(id: string, get: GetOperation): Promise<BareEntry | undefined> {
-    const entry = this.#snapshot.has(id)
-      ? this.#snapshot.get(id)
-      : (await this.#backend.run(get, { signal: this.#signal })).entry
-    this.#completedReads.set(id, { get, revision: entry?.revision ?? 0 })
+  async #fetchEntry(id: string, getOperation: GetOperation): Promise<EntryWithoutReaders | undefined> {
+    const entry = this.#prefetchedEntries.has(id)
+      ? this.#prefetchedEntries.get(id)
+      : (await this.#backend.run(getOperation, { signal: this.#signal })).entry
+    this.#completedReads.set(id, { get: getOperation, revision: entry?.revision ?? 0 })
     return entry
   }
 
@@ -238,16 +252,16 @@ export class Attempt {
   }
 }
 
-function checkCount(actual: number, verb: 'read' | 'write', limit: number): void {
-  if (actual <= limit) return
+function checkKeyCount(keyCount: number, verb: 'read' | 'write', limit: number): void {
+  if (keyCount <= limit) return
   throw new TrivetError('invalid-request', `A transaction must ${verb} at most ${limit} keys`, {
     field: 'operations',
     limit,
-    actual,
+    actual: keyCount,
   })
 }
 
-async function resolveWrite({ write, text }: PendingWrite): Promise<Write> {
+async function withEncodedValue({ write, text }: PendingWrite): Promise<WriteOperation> {
   if (text === undefined || write.op !== 'set') return write
   return { ...write, value: new TextEncoder().encode(await text) }
 }
@@ -258,30 +272,34 @@ async function resolveWrite({ write, text }: PendingWrite): Promise<Write> {
  */
 function mergeWrites(
   earlierWrites: readonly PendingWrite[],
-  later: Write,
-): { readonly kept: readonly PendingWrite[]; readonly last: Write } {
+  newWrite: WriteOperation,
+): { readonly kept: readonly PendingWrite[]; readonly last: WriteOperation } {
   const keptWrites = earlierWrites.slice(0, -1)
   const previousWrite = earlierWrites.at(-1)?.write
-  if (later.op === 'delete' || (later.op === 'set' && later.ttl !== 'keep')) return { kept: [], last: later }
-  if (later.op === 'set' && previousWrite !== undefined && previousWrite.op !== 'increment')
+  if (newWrite.op === 'delete' || (newWrite.op === 'set' && newWrite.ttl !== 'keep'))
+    return { kept: [], last: newWrite }
+  if (newWrite.op === 'set' && previousWrite !== undefined && previousWrite.op !== 'increment')
     return {
       kept: keptWrites,
-      last: { ...previousWrite, op: 'set', value: later.value, contentType: later.contentType },
+      last: { ...previousWrite, op: 'set', value: newWrite.value, contentType: newWrite.contentType },
     }
   // Two increments become one with the sum of their deltas. An increment with a lease stays separate, because
   // it also moves the key to that lease.
-  if (later.op === 'increment' && previousWrite?.op === 'increment' && later.lease === undefined) {
-    const delta = previousWrite.delta + later.delta
+  if (newWrite.op === 'increment' && previousWrite?.op === 'increment' && newWrite.lease === undefined) {
+    const delta = previousWrite.delta + newWrite.delta
     if (isInt64(delta)) return { kept: keptWrites, last: { ...previousWrite, delta } }
   }
-  return { kept: earlierWrites, last: later }
+  return { kept: earlierWrites, last: newWrite }
 }
 
 /**
  * Returns the entry as it is after a buffered write. Throws the error that the commit would give for an
  * invalid increment.
  */
-function applyWrite(entry: BareEntry | undefined, write: Write): BareEntry | undefined {
+function applyWrite(
+  entry: EntryWithoutReaders | undefined,
+  write: WriteOperation,
+): EntryWithoutReaders | undefined {
   if (write.op === 'delete') return undefined
   const { key } = write
   if (write.op === 'set') return { key, value: write.value, contentType: write.contentType, revision: 0 }
@@ -294,6 +312,6 @@ function applyWrite(entry: BareEntry | undefined, write: Write): BareEntry | und
   return { key, value, contentType: entry?.contentType ?? 'text/plain', revision: 0 }
 }
 
-function isInt64(number: bigint): boolean {
-  return BigInt.asIntN(64, number) === number
+function isInt64(integer: bigint): boolean {
+  return BigInt.asIntN(64, integer) === integer
 }

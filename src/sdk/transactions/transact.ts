@@ -5,23 +5,23 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Backend } from '../backend.ts'
 import { type AttemptOutcome, keyId, type RetryOptions, retryConflicts } from '../conflicts.ts'
-import { type FenceOptions, fenceOf, requireFence } from '../locks/fence.ts'
+import { type FenceOptions, fenceConditionsOf, requireLockStillHeld } from '../locks/fence.ts'
 import {
-  baseStore,
   fullKey,
   type GetOperation,
-  isTyped,
+  isTypedStore,
   op,
   requireList,
   type StoreName,
+  underlyingStoreOf,
 } from '../operations.ts'
 import type { Scope } from '../scope.ts'
 import { abortable } from '../transport/sleep.ts'
-import type { Part } from '../typed/parts.ts'
-import { Rewriter } from '../typed/rewriter.ts'
+import type { PartSnapshot } from '../typed/parts.ts'
+import { ValueRewriter } from '../typed/rewriter.ts'
 import type { TypedBinding, TypedEntry, TypedStore } from '../typed/typed.ts'
 import type { Bytes, ContentOptions, Entry, Value } from '../types.ts'
-import { Attempt, readAtOneRevision } from './transact-attempt.ts'
+import { prefetchAtOneRevision, TransactionAttempt } from './transact-attempt.ts'
 
 export type TransactOptions = RetryOptions & FenceOptions
 
@@ -118,7 +118,7 @@ export async function transact<Result>(
   run: TransactionFunction<Result>,
   options: TransactOptions,
 ): Promise<Result> {
-  return (await execute({ backend, scope, run, needsRevision: false }, options)).result
+  return (await runUntilCommitted({ backend, scope, run, needsRevision: false }, options)).result
 }
 
 /** See `Client.transactDetailed`. */
@@ -128,7 +128,7 @@ export function transactDetailed<Result>(
   run: TransactionFunction<Result>,
   options: TransactOptions,
 ): Promise<Transacted<Result>> {
-  return execute({ backend, scope, run, needsRevision: true }, options)
+  return runUntilCommitted({ backend, scope, run, needsRevision: true }, options)
 }
 
 type TransactionTask<Result> = {
@@ -142,18 +142,22 @@ type TransactionTask<Result> = {
   readonly needsRevision: boolean
 }
 
-function execute<Result>(
+function runUntilCommitted<Result>(
   { backend, scope, run, needsRevision }: TransactionTask<Result>,
   options: TransactOptions,
 ): Promise<Transacted<Result>> {
-  const fence = fenceOf(options)
+  const fenceConditions = fenceConditionsOf(options)
   let previousReads: readonly GetOperation[] = []
-  const attempt = async (signal: AbortSignal): Promise<AttemptOutcome<Transacted<Result>>> => {
-    const snapshot = await readAtOneRevision(backend, previousReads, signal)
-    const currentAttempt = new Attempt(backend, { signal, snapshot, fence })
+  const runOneAttempt = async (signal: AbortSignal): Promise<AttemptOutcome<Transacted<Result>>> => {
+    const prefetchedEntries = await prefetchAtOneRevision(backend, previousReads, signal)
+    const currentAttempt = new TransactionAttempt(backend, {
+      signal,
+      snapshot: prefetchedEntries,
+      fence: fenceConditions,
+    })
     let functionOutcome: { readonly result: Result } | { readonly error: unknown }
     try {
-      const result = await abortable(Promise.resolve(run(transactionOf(currentAttempt))), signal)
+      const result = await abortable(Promise.resolve(run(createTransactionHandle(currentAttempt))), signal)
       await currentAttempt.finish()
       functionOutcome = { result }
     } catch (error) {
@@ -169,41 +173,47 @@ function execute<Result>(
     // committed.
     if (
       'error' in functionOutcome &&
-      currentAttempt.misuse !== undefined &&
-      functionOutcome.error === currentAttempt.misuse
+      currentAttempt.missingAwaitError !== undefined &&
+      functionOutcome.error === currentAttempt.missingAwaitError
     )
-      throw currentAttempt.misuse
+      throw currentAttempt.missingAwaitError
     const revision = await currentAttempt.commit({ signal: options.signal, needsRevision })
     if (revision === undefined) {
-      await requireFence(backend, fence, signal)
+      await requireLockStillHeld(backend, fenceConditions, signal)
       previousReads = currentAttempt.reads
       return { type: 'conflict', key: currentAttempt.contendedKey }
     }
     if ('error' in functionOutcome) throw functionOutcome.error
     return { type: 'done', result: { result: functionOutcome.result, revision } }
   }
-  return retryConflicts({ scope, attempt }, options)
+  return retryConflicts({ scope, attempt: runOneAttempt }, options)
 }
 
 function bindingOf(store: AnyStore): TypedBinding<unknown> | undefined {
-  return isTyped(store) ? store.binding : undefined
+  return isTypedStore(store) ? store.binding : undefined
 }
 
 /** Returns the underlying store and the full key, with the prefix of a typed store. */
 function storeAndKeyOf(store: AnyStore, key: string): [store: StoreName, key: string] {
-  return [baseStore(store), fullKey(store, key)]
+  return [underlyingStoreOf(store), fullKey(store, key)]
 }
 
 /**
  * The values that an attempt has read through one schema. A typed set compares its value with the latest read
  * of the key, in order to write only the changed fields. The map's keys are `keyId`s.
  */
-type TypedReads = { readonly rewriter: Rewriter<unknown>; readonly last: Map<string, Part | undefined> }
+type TypedReads = {
+  readonly rewriter: ValueRewriter<unknown>
+  readonly lastReadByKey: Map<string, PartSnapshot | undefined>
+}
 
-function transactionOf(attempt: Attempt): Transaction {
+function createTransactionHandle(attempt: TransactionAttempt): Transaction {
   const readsBySchema = new Map<object, TypedReads>()
-  const readsOf = ({ schema }: TypedBinding<unknown>): TypedReads => {
-    const reads = readsBySchema.get(schema) ?? { rewriter: new Rewriter(schema), last: new Map() }
+  const typedReadsOf = ({ schema }: TypedBinding<unknown>): TypedReads => {
+    const reads = readsBySchema.get(schema) ?? {
+      rewriter: new ValueRewriter(schema),
+      lastReadByKey: new Map(),
+    }
     readsBySchema.set(schema, reads)
     return reads
   }
@@ -213,8 +223,8 @@ function transactionOf(attempt: Attempt): Transaction {
     const binding = bindingOf(store)
     if (binding === undefined || entry === undefined) return entry
     const typedEntry = await binding.decode(entry)
-    const { rewriter, last } = readsOf(binding)
-    last.set(
+    const { rewriter, lastReadByKey } = typedReadsOf(binding)
+    lastReadByKey.set(
       keyId({ store: binding.store.name, key: entry.key }),
       rewriter.remember(entry.value, typedEntry.value),
     )
@@ -231,10 +241,10 @@ function transactionOf(attempt: Attempt): Transaction {
       options,
     )
     if (binding === undefined) return attempt.write(setOperation)
-    const { rewriter, last } = readsOf(binding)
+    const { rewriter, lastReadByKey } = typedReadsOf(binding)
     attempt.write(
       setOperation,
-      async () => (await rewriter.encode(key, value, last.get(keyId(setOperation)))).text,
+      async () => (await rewriter.encode(key, value, lastReadByKey.get(keyId(setOperation)))).text,
     )
   }
   const methods = {
@@ -252,7 +262,7 @@ function transactionOf(attempt: Attempt): Transaction {
     delete(store, key) {
       const deleteOperation = op.delete(...storeAndKeyOf(store, key))
       attempt.write(deleteOperation)
-      for (const { last } of readsBySchema.values()) last.delete(keyId(deleteOperation))
+      for (const { lastReadByKey } of readsBySchema.values()) lastReadByKey.delete(keyId(deleteOperation))
     },
     increment(store, key, delta?: number | bigint, options?: ContentOptions) {
       if (bindingOf(store) === undefined)

@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { Backend } from '../backend.ts'
-import { withReaders } from '../entry.ts'
+import { withValueReaders } from '../entry.ts'
 import type { Operation, TransactionCondition } from '../operations.ts'
 import { checkOptions } from '../options.ts'
 import type { OperationResult, TransactionOutcome } from '../results.ts'
@@ -114,17 +114,18 @@ export class TransactionBuilder<
     // this write, and learns of it only if the write begins synchronously (`Subscription.trackWrite`).
     if (clusterCheck !== undefined) await clusterCheck
     const outcome = await backend.transact(transaction, options)
-    for (const result of outcome.results) if (result.op === 'get' && result.entry) withReaders(result.entry)
+    for (const result of outcome.results)
+      if (result.op === 'get' && result.entry) withValueReaders(result.entry)
     assertResultsMatch(outcome, this.#onSuccess, this.#onFailure)
     return outcome
   }
 }
 
-function tooManyOperationsError(actual: number): TrivetError {
+function tooManyOperationsError(operationCount: number): TrivetError {
   return new TrivetError(
     'invalid-request',
     `A transaction must have at most ${operationLimits.operations} conditions, and as many operations in each branch`,
-    { field: 'operations', limit: operationLimits.operations, actual },
+    { field: 'operations', limit: operationLimits.operations, actual: operationCount },
   )
 }
 
@@ -134,9 +135,9 @@ function tooManyOperationsError(actual: number): TrivetError {
 function assertResultsMatch<Then extends readonly Operation[], Else extends readonly Operation[]>(
   outcome: TransactionOutcome,
   onSuccess: Then,
-  otherwise: Else,
+  onFailure: Else,
 ): asserts outcome is TransactionResult<Then, Else> {
-  const executedOperations = outcome.succeeded ? onSuccess : otherwise
+  const executedOperations = outcome.succeeded ? onSuccess : onFailure
   const resultsMatch =
     executedOperations.length === outcome.results.length &&
     executedOperations.every(({ op }, index) => outcome.results[index]?.op === op)

@@ -3,12 +3,12 @@
 
 import type { ApiRequest, AttemptPlan, Call } from './call.ts'
 import type { Endpoints } from './endpoints.ts'
-import type { RoundTrips } from './round-trips.ts'
+import type { RoundTripEstimator } from './round-trips.ts'
 
 /** The client begins no retry if the call has less time left than this. */
 export const minAttemptMs = 20
 /** How long to wait for the leader's response to a write before asking another endpoint. */
-const leaderTimeoutMs = 2000
+const leaderWriteTimeoutMs = 2000
 /**
  * How long to wait for the response to an operation on a key before asking another endpoint, because the
  * first node may be frozen.
@@ -21,27 +21,36 @@ const operationTimeoutMs = 5000
 const streamTimeoutMs = 10_000
 
 /** The inputs for planning an attempt: the client's timeout, its endpoints and its measured round trips. */
-export type Timing = {
+export type AttemptTimingInputs = {
   /** The timeout of a call, in milliseconds. */
   readonly timeoutMs: number
   readonly endpoints: Endpoints
-  readonly roundTrips: RoundTrips
+  readonly roundTrips: RoundTripEstimator
 }
 
 /** Computes the timeouts of an attempt that begins at `start`. */
-export function planAttempt(timing: Timing, call: Call, endpoint: string, start: number): AttemptPlan {
-  const { timeoutMs, lateMs } = timeShareOf(timing, call, endpoint, start)
+export function planAttempt(
+  timing: AttemptTimingInputs,
+  call: Call,
+  endpoint: string,
+  start: number,
+): AttemptPlan {
+  const { timeoutMs, lateMs } = allotAttemptTime(timing, call, endpoint, start)
   const noDeadline = Number.POSITIVE_INFINITY
   const attemptTimeoutAt = start + timeoutMs
-  if (!mustAwaitRefusal(call)) {
+  if (!needsRefusalInTime(call)) {
     const giveUpAt = lateMs === undefined ? attemptTimeoutAt : call.deadline
     return { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy: noDeadline }
   }
   // A refusal proves that the write had no effect, and the node's refusal may still be on its way at the
   // attempt's timeout. So the attempt stays open for a grace period after that timeout. Meanwhile the client
   // may already ask the next endpoint.
-  const graceMs = Math.max(timing.roundTrips.defaultMs, timing.roundTrips.reserveMs(endpoint, call.deadline))
-  const giveUpAt = lateMs === undefined ? Math.min(call.deadline, attemptTimeoutAt + graceMs) : call.deadline
+  const refusalGraceMs = Math.max(
+    timing.roundTrips.defaultMs,
+    timing.roundTrips.reserveMs(endpoint, call.deadline),
+  )
+  const giveUpAt =
+    lateMs === undefined ? Math.min(call.deadline, attemptTimeoutAt + refusalGraceMs) : call.deadline
   // Tells the node by when it must refuse this write. The deadline is always finite, because the write may be
   // sent in a batch. The node would otherwise wait until the latest timeout in that batch, when this write
   // has already given up.
@@ -62,7 +71,7 @@ export function planAttempt(timing: Timing, call: Call, endpoint: string, start:
  * gives up. Undefined if that would leave the node too little time to try the write.
  */
 export function refusalDeadline(
-  timing: Timing,
+  timing: AttemptTimingInputs,
   call: Call,
   endpoint: string,
   { start, giveUpAt }: Pick<AttemptPlan, 'start' | 'giveUpAt'>,
@@ -75,8 +84,8 @@ export function refusalDeadline(
  * Decides how much of the call's remaining time one attempt gets. If `lateMs` is set, another attempt may
  * begin after that time, and this attempt stays open until the call ends.
  */
-function timeShareOf(
-  timing: Timing,
+function allotAttemptTime(
+  timing: AttemptTimingInputs,
   { request, deadline, lateAttempts }: Call,
   endpoint: string,
   start: number,
@@ -92,13 +101,13 @@ function timeShareOf(
   // An attempt that may be retried gets at most half of the remaining time, so that other nodes can still be
   // asked. It gets at least 250 ms if that much remains. A write to the leader has a shorter limit, because a
   // leader that hangs or is cut off is soon replaced.
-  const maxMs = maxAttemptMs(timing, request, endpoint) ?? remainingMs
-  const timeShareMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, maxMs)))
+  const endpointLimitMs = maxAttemptMs(timing, request, endpoint) ?? remainingMs
+  const allottedMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, endpointLimitMs)))
   // If the client has only one endpoint, the first attempt gets all the remaining time. The endpoint may be a
   // single slow node, and then there is no other node to ask.
-  const timeoutMs = isOnlyEndpoint && !lateAttempts?.size ? remainingMs : timeShareMs
+  const timeoutMs = isOnlyEndpoint && !lateAttempts?.size ? remainingMs : allottedMs
   const lateMs =
-    isOnlyEndpoint || hedgeMs !== undefined ? Math.min(timeShareMs, hedgeMs ?? remainingMs) : undefined
+    isOnlyEndpoint || hedgeMs !== undefined ? Math.min(allottedMs, hedgeMs ?? remainingMs) : undefined
   return { timeoutMs, lateMs }
 }
 
@@ -106,10 +115,14 @@ function timeShareOf(
  * The longest wait for an endpoint to begin its response, in milliseconds. Undefined for requests that may
  * need longer.
  */
-function maxAttemptMs(timing: Timing, request: ApiRequest, endpoint: string): number | undefined {
+function maxAttemptMs(
+  timing: AttemptTimingInputs,
+  request: ApiRequest,
+  endpoint: string,
+): number | undefined {
   if (request.operation === undefined) return request.streams === true ? streamTimeoutMs : undefined
   return request.effect === 'once' && timing.endpoints.isLeaderAt(endpoint)
-    ? leaderTimeoutMs
+    ? leaderWriteTimeoutMs
     : operationTimeoutMs
 }
 
@@ -117,6 +130,6 @@ function maxAttemptMs(timing: Timing, request: ApiRequest, endpoint: string): nu
  * Whether a refusal from the node would prove that this write had no effect. The client then makes sure that
  * the refusal can arrive in time. A refusal proves nothing if an earlier attempt may have taken effect.
  */
-export function mustAwaitRefusal({ request, ambiguity }: Call): boolean {
-  return request.effect !== 'none' && ambiguity === undefined
+export function needsRefusalInTime({ request, unknownOutcomeError }: Call): boolean {
+  return request.effect !== 'none' && unknownOutcomeError === undefined
 }

@@ -4,8 +4,14 @@
 // (`write-order.ts`).
 
 import { msgpackType, operationLimits } from '../../protocol/rest.ts'
-import type { Place } from '../write-order.ts'
-import { type Attempt, attemptAhead, type Call, hasEarlierWrite, type OperationRequest } from './call.ts'
+import type { PlaceInWriteOrder } from '../write-order.ts'
+import {
+  type Attempt,
+  attemptOfPreviousWrite,
+  type Call,
+  hasEarlierWrite,
+  type OperationRequest,
+} from './call.ts'
 import { packBatch } from './codec.ts'
 import type { Credential } from './credentials.ts'
 import { mayProxyRefuseKey } from './paths.ts'
@@ -64,18 +70,18 @@ type BatchQueue = {
   readonly waiting: PendingOperation[]
   bytes: number
   /** True while a microtask is scheduled to send the waiting operations. */
-  starting: boolean
+  isSendScheduled: boolean
   timer: ReturnType<typeof setTimeout> | undefined
 }
 
 /** Sends operations. A single operation uses its own REST route, and several use `POST /v1/batch`. */
 export class Batcher {
-  readonly #post: SendRequest
+  readonly #sendRequest: SendRequest
   readonly #queues = new Set<BatchQueue>()
   #lastQueue: BatchQueue | undefined
 
-  constructor(post: SendRequest) {
-    this.#post = post
+  constructor(sendRequest: SendRequest) {
+    this.#sendRequest = sendRequest
   }
 
   /**
@@ -87,39 +93,39 @@ export class Batcher {
       void this.#sendAlone(attempt, request)
       return
     }
-    const pending = attempt as PendingOperation
+    const pendingOperation = attempt as PendingOperation
     if (!canShareRequest(attempt.call)) {
-      void this.#send([pending])
+      void this.#sendInOneRequest([pendingOperation])
       return
     }
-    const queue = this.#queueOf(pending)
-    queue.waiting.push(pending)
-    queue.bytes += bytesOf(request)
-    pending.batch = 'queued'
-    if (!queue.starting) this.#scheduleSend(queue)
+    const queue = this.#queueOf(pendingOperation)
+    queue.waiting.push(pendingOperation)
+    queue.bytes += estimateOperationBytes(request)
+    pendingOperation.batch = 'queued'
+    if (!queue.isSendScheduled) this.#scheduleSend(queue)
   }
 
   #scheduleSend(queue: BatchQueue): void {
-    if (maySend(queue)) {
+    if (maySendRequest(queue)) {
       // The batch leaves in a microtask, so that it includes all operations that are called in this tick.
-      queue.starting = true
-      queueMicrotask(() => this.#sendNext(queue, false))
-    } else if (isFull(queue)) {
-      this.#sendNext(queue, true)
+      queue.isSendScheduled = true
+      queueMicrotask(() => this.#sendWaitingOperations(queue, false))
+    } else if (hasFullBatch(queue)) {
+      this.#sendWaitingOperations(queue, true)
     } else {
-      queue.timer ??= setTimeout(() => this.#sendNext(queue, true), maxQueueWaitMs)
+      queue.timer ??= setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
     }
   }
 
-  #queueOf(pending: PendingOperation): BatchQueue {
-    if (this.#lastQueue === undefined || !belongsToQueue(this.#lastQueue, pending))
-      this.#lastQueue = this.#findQueue(pending)
+  #queueOf(pendingOperation: PendingOperation): BatchQueue {
+    if (this.#lastQueue === undefined || !belongsToQueue(this.#lastQueue, pendingOperation))
+      this.#lastQueue = this.#findQueue(pendingOperation)
     return this.#lastQueue
   }
 
-  #findQueue(pending: PendingOperation): BatchQueue {
-    for (const queue of this.#queues) if (belongsToQueue(queue, pending)) return queue
-    const queue = newQueue(pending)
+  #findQueue(pendingOperation: PendingOperation): BatchQueue {
+    for (const queue of this.#queues) if (belongsToQueue(queue, pendingOperation)) return queue
+    const queue = newQueue(pendingOperation)
     this.#queues.add(queue)
     return queue
   }
@@ -129,23 +135,24 @@ export class Batcher {
    * sent even beyond that limit. Callers pass it when the operations have waited too long, or the queue is
    * full.
    */
-  #sendNext(queue: BatchQueue, overdue: boolean): void {
-    queue.starting = false
+  #sendWaitingOperations(queue: BatchQueue, mustSendNow: boolean): void {
+    queue.isSendScheduled = false
     clearTimeout(queue.timer)
     queue.timer = undefined
-    for (let mustSend = overdue; queue.waiting.length > 0; mustSend = false) {
-      if (!mustSend && !maySend(queue)) break
+    for (let mustSend = mustSendNow; queue.waiting.length > 0; mustSend = false) {
+      if (!mustSend && !maySendRequest(queue)) break
       this.#sendBatch(queue, takeBatch(queue, mustSend))
     }
-    if (queue.waiting.length > 0) queue.timer = setTimeout(() => this.#sendNext(queue, true), maxQueueWaitMs)
+    if (queue.waiting.length > 0)
+      queue.timer = setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
     else if (queue.inFlight === 0) this.#removeQueue(queue)
   }
 
   #sendBatch(queue: BatchQueue, attempts: readonly PendingOperation[]): void {
     queue.inFlight += 1
-    void this.#send(attempts).then(() => {
+    void this.#sendInOneRequest(attempts).then(() => {
       queue.inFlight -= 1
-      if (!queue.starting) this.#sendNext(queue, false)
+      if (!queue.isSendScheduled) this.#sendWaitingOperations(queue, false)
     })
   }
 
@@ -155,25 +162,26 @@ export class Batcher {
   }
 
   /** Sends the attempts in one request, and ends each of them. Never rejects. */
-  async #send(attempts: readonly PendingOperation[]): Promise<void> {
+  async #sendInOneRequest(attempts: readonly PendingOperation[]): Promise<void> {
     const sendableAttempts = selectSendable(attempts)
-    const [first] = sendableAttempts
-    if (first === undefined) return
+    const [firstAttempt] = sendableAttempts
+    if (firstAttempt === undefined) return
     try {
-      const { request } = first.call
-      const singleRequest = sendableAttempts.length === 1 ? request.single(request.operation) : undefined
+      const { request } = firstAttempt.call
+      const singleRequest =
+        sendableAttempts.length === 1 ? request.buildSingleRequest(request.operation) : undefined
       if (singleRequest !== undefined && !mayProxyRefuseKey(request.operation.key))
-        return await this.#sendAlone(first, singleRequest)
-      const response = await this.#post(
-        first.endpoint,
-        batchOf(sendableAttempts),
-        new SharedRequest(sendableAttempts, first.credential),
+        return await this.#sendAlone(firstAttempt, singleRequest)
+      const response = await this.#sendRequest(
+        firstAttempt.endpoint,
+        buildBatchRequest(sendableAttempts),
+        new SharedRequest(sendableAttempts, firstAttempt.credential),
       )
       // A single operation was sent as a batch, because a proxy might refuse its key in a URL. If the node
       // refuses that batch as too large, the operation is sent on its own route, whose size limit may be
       // higher.
       if (singleRequest !== undefined && response.status === 413)
-        return await this.#sendAlone(first, singleRequest)
+        return await this.#sendAlone(firstAttempt, singleRequest)
       if (sendableAttempts.length > 1 && isBatchRefusal(response.status))
         return await this.#sendInHalves(sendableAttempts)
       const responses: HttpResponse[] = []
@@ -191,7 +199,11 @@ export class Batcher {
     const headers = writeId && Object.assign(headerObject(writeId.header()), request.headers)
     try {
       attempt.responded(
-        await this.#post(endpoint, headers === undefined ? request : { ...request, headers }, sharedRequest),
+        await this.#sendRequest(
+          endpoint,
+          headers === undefined ? request : { ...request, headers },
+          sharedRequest,
+        ),
       )
     } catch (cause) {
       attempt.failed(cause)
@@ -203,8 +215,11 @@ export class Batcher {
    * server refuses a whole batch if one operation is invalid, or if the batch is too large.
    */
   async #sendInHalves(attempts: readonly PendingOperation[]): Promise<void> {
-    const middle = Math.ceil(attempts.length / 2)
-    await Promise.all([this.#send(attempts.slice(0, middle)), this.#send(attempts.slice(middle))])
+    const middleIndex = Math.ceil(attempts.length / 2)
+    await Promise.all([
+      this.#sendInOneRequest(attempts.slice(0, middleIndex)),
+      this.#sendInOneRequest(attempts.slice(middleIndex)),
+    ])
   }
 }
 
@@ -213,10 +228,11 @@ export class Batcher {
  * its `writeId`.
  */
 export function canShareRequest({ request, writeId }: Call): boolean {
-  if (request.operation === undefined || bytesOf(request) > maxBatchedOperationBytes) return false
+  if (request.operation === undefined || estimateOperationBytes(request) > maxBatchedOperationBytes)
+    return false
   // Only writes with a session's sequence number can be batched. An idempotency key is sent as an HTTP
   // header, so it would apply to the whole batch.
-  if (request.effect === 'once' && writeId?.numbered === undefined) return false
+  if (request.effect === 'once' && writeId?.sequenceNumber === undefined) return false
   return request.query === undefined || request.query.startsWith('?maxStale=')
 }
 
@@ -229,7 +245,7 @@ function selectSendable(attempts: readonly PendingOperation[]): readonly Pending
   const batch: PendingOperation[] = []
   for (const attempt of attempts) {
     if (attempt.hasEnded) continue
-    if (hasEarlierWrite(attempt.call) && attemptAhead(attempt.call)?.batch !== batch) {
+    if (hasEarlierWrite(attempt.call) && attemptOfPreviousWrite(attempt.call)?.batch !== batch) {
       attempt.defer()
       continue
     }
@@ -242,10 +258,10 @@ function selectSendable(attempts: readonly PendingOperation[]): readonly Pending
 /** Gives each attempt its part of the batch's response. */
 function deliverResponses(attempts: readonly PendingOperation[], responses: readonly HttpResponse[]): void {
   const overtakenWrites = responses.some(isRetryableRefusal)
-    ? overtakenPlaces(attempts, responses)
+    ? findOvertakenWrites(attempts, responses)
     : undefined
-  for (const [at, response] of responses.entries()) {
-    const attempt = attempts[at]
+  for (const [index, response] of responses.entries()) {
+    const attempt = attempts[index]
     attempt?.responded(
       response,
       overtakenWrites?.has(attempt.call.place) === true && isRetryableRefusal(response),
@@ -258,15 +274,15 @@ function deliverResponses(attempts: readonly PendingOperation[], responses: read
  * continue a batch after refusing one write, so the later write may have succeeded. The refused write must
  * then not be retried, because it would be applied after the later write.
  */
-function overtakenPlaces(
+function findOvertakenWrites(
   attempts: readonly PendingOperation[],
   responses: readonly HttpResponse[],
-): ReadonlySet<Place | undefined> {
-  const overtakenWrites = new Set<Place | undefined>()
-  for (const [at, response] of [...responses.entries()].reverse()) {
-    const place = attempts[at]?.call.place
-    if (place?.ahead !== undefined && (overtakenWrites.has(place) || !isRetryableRefusal(response)))
-      overtakenWrites.add(place.ahead)
+): ReadonlySet<PlaceInWriteOrder | undefined> {
+  const overtakenWrites = new Set<PlaceInWriteOrder | undefined>()
+  for (const [index, response] of [...responses.entries()].reverse()) {
+    const place = attempts[index]?.call.place
+    if (place?.previousWrite !== undefined && (overtakenWrites.has(place) || !isRetryableRefusal(response)))
+      overtakenWrites.add(place.previousWrite)
   }
   return overtakenWrites
 }
@@ -281,7 +297,7 @@ function belongsToQueue(
 ): boolean {
   return (
     queue.credential === credential &&
-    queue.session === writeId?.numbered?.session &&
+    queue.session === writeId?.sequenceNumber?.session &&
     queue.endpoint === endpoint &&
     queue.effect === request.effect &&
     queue.query === request.query
@@ -293,44 +309,48 @@ function newQueue({ endpoint, credential, call: { request, writeId } }: PendingO
     endpoint,
     credential,
     effect: request.effect,
-    session: writeId?.numbered?.session,
+    session: writeId?.sequenceNumber?.session,
     query: request.query,
     inFlight: 0,
     waiting: [],
     bytes: 0,
-    starting: false,
+    isSendScheduled: false,
     timer: undefined,
   }
 }
 
-function maySend(queue: BatchQueue): boolean {
+function maySendRequest(queue: BatchQueue): boolean {
   return queue.inFlight === 0 || (queue.inFlight < maxRequestsInFlight && isWorthSecondRequest(queue))
 }
 
 /** Removes the operations for one request from the front of the queue. */
-function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperation[] {
-  const plannedBatchSize = overdue ? operationLimits.operations : batchSizeOf(queue)
-  let count = 0
-  let bytes = 0
+function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly PendingOperation[] {
+  const plannedBatchSize = mustSendNow ? operationLimits.operations : plannedBatchSizeOf(queue)
+  let operationCount = 0
+  let batchBytes = 0
   for (const { call } of queue.waiting) {
-    const size = bytesOf(call.request)
+    const operationBytes = estimateOperationBytes(call.request)
     // A write that follows an unfinished write of its key is added even beyond the planned batch size. In the
     // same batch the node keeps their order. In a second request the write would have to wait for this
     // batch's response.
     const maxOperations = hasEarlierWrite(call) ? operationLimits.operations : plannedBatchSize
-    if (count >= maxOperations || (count > 0 && bytes + size > maxBatchBytes)) break
-    count += 1
-    bytes += size
+    if (
+      operationCount >= maxOperations ||
+      (operationCount > 0 && batchBytes + operationBytes > maxBatchBytes)
+    )
+      break
+    operationCount += 1
+    batchBytes += operationBytes
   }
-  queue.bytes -= bytes
-  return queue.waiting.splice(0, count)
+  queue.bytes -= batchBytes
+  return queue.waiting.splice(0, operationCount)
 }
 
 /**
  * The number of operations for the next request: all waiting operations, or half of them if two requests are
  * worthwhile. Never more than the limit of a batch.
  */
-function batchSizeOf({ waiting, inFlight }: BatchQueue): number {
+function plannedBatchSizeOf({ waiting, inFlight }: BatchQueue): number {
   const requestCount = Math.min(
     maxRequestsInFlight - inFlight,
     Math.floor(waiting.length / minOperationsForParallelRequest),
@@ -342,23 +362,23 @@ function isWorthSecondRequest({ waiting, bytes }: BatchQueue): boolean {
   return waiting.length >= minOperationsForParallelRequest || bytes >= maxBatchBytes
 }
 
-function isFull({ waiting, bytes }: BatchQueue): boolean {
+function hasFullBatch({ waiting, bytes }: BatchQueue): boolean {
   return waiting.length >= operationLimits.operations || bytes >= maxBatchBytes
 }
 
-function batchOf(attempts: readonly PendingOperation[]): HttpRequest {
+function buildBatchRequest(attempts: readonly PendingOperation[]): HttpRequest {
   const operations = attempts.map(({ call }) => call.request.operation)
-  const sequenceNumbers = attempts.map(({ call }) => call.writeId?.numbered?.seq)
-  const size = attempts.reduce((sum, { call }) => sum + bytesOf(call.request), 0)
+  const sequenceNumbers = attempts.map(({ call }) => call.writeId?.sequenceNumber?.seq)
+  const estimatedBytes = attempts.reduce((sum, { call }) => sum + estimateOperationBytes(call.request), 0)
   const writeId = attempts[0]?.call.writeId
   const query = attempts[0]?.call.request.query ?? ''
-  const header =
-    writeId === undefined ? {} : headerObject(writeId.numbered?.sharedHeader() ?? writeId.header())
+  const writeIdHeader =
+    writeId === undefined ? {} : headerObject(writeId.sequenceNumber?.sharedHeader() ?? writeId.header())
   return {
     method: 'POST',
     path: `/v1/batch${query}`,
-    headers: { 'Content-Type': msgpackType, Accept: msgpackType, ...header },
-    body: packBatch(operations, sequenceNumbers, size),
+    headers: { 'Content-Type': msgpackType, Accept: msgpackType, ...writeIdHeader },
+    body: packBatch(operations, sequenceNumbers, estimatedBytes),
   }
 }
 
@@ -376,7 +396,7 @@ function isBatchRefusal(status: number): boolean {
   return [400, 403, 404, 413, 415, 422].includes(status)
 }
 
-function bytesOf({ operation }: OperationRequest): number {
+function estimateOperationBytes({ operation }: OperationRequest): number {
   const valueBytes = operation.op === 'set' ? operation.value.length : 0
   return 100 + operation.key.length * 3 + valueBytes
 }

@@ -5,7 +5,7 @@ import { withResolvers } from '../runtime.ts'
 
 export type BodyStream = ReadableStream<Uint8Array<ArrayBuffer>>
 
-export type StreamWait = {
+export type StreamReadOptions = {
   /**
    * How long the server may be silent between two chunks, in milliseconds. After that the stream counts as
    * broken.
@@ -21,7 +21,7 @@ export type StreamWait = {
  */
 export async function* linesOf(
   stream: BodyStream,
-  wait: StreamWait,
+  options: StreamReadOptions,
 ): AsyncGenerator<string, void, undefined> {
   const reader = stream.getReader()
   const decoder = new TextDecoder()
@@ -30,12 +30,12 @@ export async function* linesOf(
   let partialLine: string[] = []
   try {
     for (;;) {
-      const { value, done } = await readChunk(reader, wait)
+      const { value, done } = await readChunk(reader, options)
       if (done) return
-      const parts = decoder.decode(value, { stream: true }).split('\n')
-      const unfinishedPart = parts.pop() ?? ''
-      for (const part of parts) {
-        const line = partialLine.length === 0 ? part : partialLine.join('') + part
+      const lineParts = decoder.decode(value, { stream: true }).split('\n')
+      const unfinishedPart = lineParts.pop() ?? ''
+      for (const linePart of lineParts) {
+        const line = partialLine.length === 0 ? linePart : partialLine.join('') + linePart
         partialLine = []
         yield line.endsWith('\r') ? line.slice(0, -1) : line
       }
@@ -59,26 +59,26 @@ export type ServerSentEvent = {
 /** Yields the events of a body of type `text/event-stream`. Ignores comments and `retry`. */
 export async function* eventsOf(
   stream: BodyStream,
-  wait: StreamWait,
+  options: StreamReadOptions,
 ): AsyncGenerator<ServerSentEvent, void, undefined> {
-  let event = ''
+  let eventName = ''
   let id: string | undefined
-  let data: string[] = []
-  for await (const line of linesOf(stream, wait)) {
+  let dataLines: string[] = []
+  for await (const line of linesOf(stream, options)) {
     if (line === '') {
-      if (event !== '' || data.length > 0)
-        yield { event: event === '' ? 'message' : event, data: data.join('\n'), id }
-      event = ''
+      if (eventName !== '' || dataLines.length > 0)
+        yield { event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id }
+      eventName = ''
       id = undefined
-      data = []
+      dataLines = []
       continue
     }
     const colonIndex = line.indexOf(':')
-    const name = colonIndex === -1 ? line : line.slice(0, colonIndex)
-    const text = colonIndex === -1 ? '' : line.slice(colonIndex + 1).replace(/^ /, '')
-    if (name === 'event') event = text
-    else if (name === 'data') data.push(text)
-    else if (name === 'id') id = text
+    const fieldName = colonIndex === -1 ? line : line.slice(0, colonIndex)
+    const fieldValue = colonIndex === -1 ? '' : line.slice(colonIndex + 1).replace(/^ /, '')
+    if (fieldName === 'event') eventName = fieldValue
+    else if (fieldName === 'data') dataLines.push(fieldValue)
+    else if (fieldName === 'id') id = fieldValue
   }
 }
 
@@ -86,7 +86,7 @@ type StreamRead = Awaited<ReturnType<ReadableStreamDefaultReader<Uint8Array<Arra
 
 type Reader = ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>
 
-function readChunk(reader: Reader, { idleTimeoutMs, signal }: StreamWait): Promise<StreamRead> {
+function readChunk(reader: Reader, { idleTimeoutMs, signal }: StreamReadOptions): Promise<StreamRead> {
   signal?.throwIfAborted()
   const { promise, resolve, reject } = withResolvers<StreamRead>()
   const onAbort = (): void => reject(signal?.reason)

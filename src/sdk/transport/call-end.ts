@@ -3,44 +3,44 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { OrderWait } from '../write-order.ts'
 import { Attempt, type Call } from './call.ts'
-import { type HttpResponse, unknownOutcome } from './retry-rules.ts'
+import { type HttpResponse, unknownOutcomeError } from './retry-rules.ts'
 
-export function succeed(call: Call, response: HttpResponse): void {
+export function resolveCall(call: Call, response: HttpResponse): void {
   call.resolve(response)
-  end(call)
+  cleanUpCall(call)
   call.span?.succeeded()
 }
 
-export function fail(call: Call, error: unknown): void {
+export function rejectCall(call: Call, error: unknown): void {
   if (call.hasEnded) return
   call.reject(error)
-  end(call)
+  cleanUpCall(call)
   call.span?.failed(error)
 }
 
-function end(call: Call): void {
+function cleanUpCall(call: Call): void {
   call.hasEnded = true
-  if (call.current instanceof Attempt) call.current.abandon()
-  else if (call.current instanceof OrderWait) call.current.cancel()
+  if (call.currentStep instanceof Attempt) call.currentStep.abandon()
+  else if (call.currentStep instanceof OrderWait) call.currentStep.cancel()
   if (call.lateAttempts !== undefined) for (const attempt of call.lateAttempts) attempt.abandon()
   call.writeId?.end()
   call.place?.leave()
 }
 
 /** Whether the call is a write with an attempt in flight. */
-export function mayStillTakeEffect({ request, current, lateAttempts }: Call): boolean {
-  return request.effect !== 'none' && (current instanceof Attempt || (lateAttempts?.size ?? 0) > 0)
+export function mayStillTakeEffect({ request, currentStep, lateAttempts }: Call): boolean {
+  return request.effect !== 'none' && (currentStep instanceof Attempt || (lateAttempts?.size ?? 0) > 0)
 }
 
 /**
  * Chooses the error that the call rejects with. If an attempt of a write may have taken effect, or still may,
  * that is `outcome-unknown`. Otherwise it is the given error.
  */
-export function finalError(call: Call, error: unknown): unknown {
+export function finalErrorOf(call: Call, error: unknown): unknown {
   if (error instanceof TrivetError && error.code === 'outcome-unknown') return error
-  if (call.ambiguity !== undefined)
-    return new TrivetError('outcome-unknown', call.ambiguity.detail, { cause: error })
-  return mayStillTakeEffect(call) ? unknownOutcome('an attempt has no response yet', error) : error
+  if (call.unknownOutcomeError !== undefined)
+    return new TrivetError('outcome-unknown', call.unknownOutcomeError.detail, { cause: error })
+  return mayStillTakeEffect(call) ? unknownOutcomeError('an attempt has no response yet', error) : error
 }
 
 export function notSentError(): TrivetError {
@@ -55,19 +55,19 @@ export function notSentError(): TrivetError {
  * refusal from a node is the most informative, followed by a timeout. A failed connection is the least
  * informative, because one unreachable node does not explain why the other nodes failed too.
  */
-export function isMoreInformative(
+export function isMoreInformativeError(
   { lastError, lastErrorEndpoint }: Call,
   endpoint: string,
   error: TrivetError,
 ): boolean {
   if (lastError === undefined || error.code !== 'deadline-exceeded') return true
-  return isUnreachable(lastError) && !isUnreachable(error) && endpoint !== lastErrorEndpoint
+  return isConnectionFailure(lastError) && !isConnectionFailure(error) && endpoint !== lastErrorEndpoint
 }
 
 /**
  * Whether the error reports a failed connection rather than a timeout. Both have the code
  * `deadline-exceeded`, but only a failed connection has a `cause`.
  */
-function isUnreachable({ code, cause }: TrivetError): boolean {
+function isConnectionFailure({ code, cause }: TrivetError): boolean {
   return code === 'deadline-exceeded' && cause !== undefined
 }

@@ -69,8 +69,8 @@ export class CallSpan {
    * Links this call's span to the span of another call in the same batch request. The request has only one
    * parent span, so the node's spans appear below that other call.
    */
-  linkTo(other: CallSpan): void {
-    this.#span.linkTo(other.#span)
+  linkTo(otherCallSpan: CallSpan): void {
+    this.#span.linkTo(otherCallSpan.#span)
   }
 
   /** Runs the HTTP exchange, and keeps an instrumented `fetch` from adding a span of its own. */
@@ -106,7 +106,7 @@ function spanNameAndAttributesOf(request: TracedRequest): {
   const [route = ''] = path.split('?')
   const routeTemplate = route.replace(
     /\/(stores|tokens|apps|members|login)\/[^/]+/,
-    (_, kind: string) => `/${kind}/${routePlaceholders[kind]}`,
+    (_, collection: string) => `/${collection}/${routePlaceholders[collection]}`,
   )
   const store = /^\/v1\/stores\/([^/]+)/.exec(route)?.[1]
   return {

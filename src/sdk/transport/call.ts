@@ -4,7 +4,7 @@
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../operations.ts'
-import type { Claim, Order, OrderWait, Place } from '../write-order.ts'
+import type { OrderWait, PlaceInWriteOrder, WriteOrdering, WriteTarget } from '../write-order.ts'
 import type { CallSpan } from './call-span.ts'
 import type { Credential } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
@@ -31,9 +31,9 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
    * The keys and ranges that a write may change. The write waits for the client's earlier writes of those
    * keys.
    */
-  readonly claims?: readonly Claim[] | undefined
+  readonly writeTargets?: readonly WriteTarget[] | undefined
   /** Decides which earlier writes this write must wait for. Default: the client's own order of writes. */
-  readonly order?: Order | undefined
+  readonly order?: WriteOrdering | undefined
 }
 
 /** An operation, which may share a request with others. */
@@ -43,7 +43,7 @@ export type OperationRequest = {
    * Builds the request that sends the operation alone. Returns undefined if the key does not fit into a URL.
    * The operation is then sent in a batch of one.
    */
-  readonly single: (operation: SingleOperation) => HttpRequest | undefined
+  readonly buildSingleRequest: (operation: SingleOperation) => HttpRequest | undefined
   /**
    * The query string for a batch with this operation. It applies to the whole batch, so only reads with the
    * same `maxStale` share a batch.
@@ -59,7 +59,7 @@ export type Call = {
   readonly span: CallSpan | undefined
   readonly deadline: number
   /** The call's place in the client's order of writes. Undefined if the request has no `writeTargets`. */
-  readonly place: Place | undefined
+  readonly place: PlaceInWriteOrder | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
   credential: Credential
@@ -72,7 +72,7 @@ export type Call = {
    * What the call is doing: its newest attempt, its wait for earlier writes of its keys, or `waiting` for a
    * backoff or a write id. Undefined while the call waits only for its late attempts.
    */
-  current: Attempt | OrderWait | 'waiting' | undefined
+  currentStep: Attempt | OrderWait | 'waiting' | undefined
   /** The attempts that are overdue but still in flight. */
   lateAttempts: Set<Attempt> | undefined
   /** True if the call has waited since it got its secret, so the token function may have a newer secret. */
@@ -97,7 +97,7 @@ export type Call = {
    * If an earlier attempt may have taken effect, the error that says why its outcome is unknown. The call
    * then rejects with `outcome-unknown`, unless a later response has the write's final outcome.
    */
-  ambiguity: TrivetError | undefined
+  unknownOutcomeError: TrivetError | undefined
 }
 
 /** Whether an earlier write of the same keys is still open. */
@@ -109,16 +109,16 @@ export function hasEarlierWrite({ place }: Call): boolean {
  * Returns the call that has this place in the client's order of writes. Undefined if the place is only
  * reserved so far, or if the call has ended.
  */
-export function callAt(place: Place | undefined): Call | undefined {
-  return place?.carrier as Call | undefined
+export function callAtPlace(place: PlaceInWriteOrder | undefined): Call | undefined {
+  return place?.backendWrite as Call | undefined
 }
 
 /**
  * Returns the current attempt of the previous write of this call's key, if the two writes may share a batch.
  */
-export function attemptAhead({ place }: Call): Attempt | undefined {
-  const current = callAt(place?.ahead)?.current
-  return current instanceof Attempt ? current : undefined
+export function attemptOfPreviousWrite({ place }: Call): Attempt | undefined {
+  const currentStep = callAtPlace(place?.previousWrite)?.currentStep
+  return currentStep instanceof Attempt ? currentStep : undefined
 }
 
 /** The result of one attempt. `sent` is true if any byte of the request may have been sent. */
@@ -138,7 +138,7 @@ export type AttemptResult =
  * The timer and the callbacks that a client's attempts share. `onEnd` runs once for each attempt, and
  * `onLate` at most once before that. Neither throws.
  */
-export type AttemptOwner = {
+export type AttemptContext = {
   readonly timeouts: Timeouts
   readonly onLate: (attempt: Attempt) => void
   readonly onEnd: (attempt: Attempt, result: AttemptResult) => void
@@ -180,7 +180,7 @@ export class Attempt implements TimeoutHandler {
    * batcher writes this field.
    */
   batch: 'queued' | readonly Attempt[] | undefined
-  readonly #owner: AttemptOwner
+  readonly #context: AttemptContext
   readonly #onAbort: (() => void) | undefined
   readonly #giveUpAt: number
   #request: SharedRequest | undefined
@@ -190,7 +190,7 @@ export class Attempt implements TimeoutHandler {
   constructor(
     call: Call,
     { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy }: AttemptPlan,
-    owner: AttemptOwner,
+    context: AttemptContext,
   ) {
     this.call = call
     this.endpoint = endpoint
@@ -200,13 +200,13 @@ export class Attempt implements TimeoutHandler {
     this.headersDeadline = start + timeoutMs
     this.refuseBy = refuseBy
     this.#giveUpAt = giveUpAt
-    this.#owner = owner
+    this.#context = context
     const { signal } = call.request
     if (signal !== undefined) {
       this.#onAbort = this.#giveUp.bind(this, 'aborted')
       signal.addEventListener('abort', this.#onAbort, { once: true })
     }
-    owner.timeouts.set(this, lateMs === undefined ? giveUpAt : start + lateMs, start)
+    context.timeouts.set(this, lateMs === undefined ? giveUpAt : start + lateMs, start)
   }
 
   get hasEnded(): boolean {
@@ -233,7 +233,7 @@ export class Attempt implements TimeoutHandler {
 
   failed(cause: unknown): void {
     if (this.#hasEnded) return
-    this.#end({ type: 'failed', cause, sent: this.#sent })
+    this.#end({ type: 'failed', cause, sent: this.#wasSent })
     // Tells the HTTP request that this attempt no longer waits for it. If no other attempt waits either, the
     // request is aborted, because its response may be a stream that nobody would read.
     this.#request?.leave()
@@ -244,14 +244,14 @@ export class Attempt implements TimeoutHandler {
     const hasResponseBegun = this.#request?.hasResponseBegun === true
     // Once the response has begun, the attempt's own timeout no longer applies. The rest of the response may
     // take until the deadline of the call.
-    const end = hasResponseBegun ? this.call.deadline : this.#giveUpAt
-    if (now >= end || !(hasResponseBegun || this.#mayBecomeLate)) {
+    const finalDeadline = hasResponseBegun ? this.call.deadline : this.#giveUpAt
+    if (now >= finalDeadline || !(hasResponseBegun || this.#mayBecomeLate)) {
       this.#giveUp('timeout')
       return
     }
     this.#mayBecomeLate = false
-    this.#owner.timeouts.set(this, end, now)
-    if (!hasResponseBegun) this.#owner.onLate(this)
+    this.#context.timeouts.set(this, finalDeadline, now)
+    if (!hasResponseBegun) this.#context.onLate(this)
   }
 
   /** Gives up the attempt. Must be called if the call ends while this attempt is in flight. */
@@ -259,21 +259,21 @@ export class Attempt implements TimeoutHandler {
     this.#giveUp('aborted')
   }
 
-  get #sent(): boolean {
+  get #wasSent(): boolean {
     return this.#request?.sent === true
   }
 
   #giveUp(type: 'timeout' | 'aborted'): void {
     if (this.#hasEnded) return
-    this.#end({ type, sent: this.#sent })
+    this.#end({ type, sent: this.#wasSent })
     this.#request?.leave()
   }
 
   #end(result: AttemptResult): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    this.#owner.timeouts.clear(this)
+    this.#context.timeouts.clear(this)
     if (this.#onAbort !== undefined) this.call.request.signal?.removeEventListener('abort', this.#onAbort)
-    this.#owner.onEnd(this, result)
+    this.#context.onEnd(this, result)
   }
 }

@@ -8,19 +8,19 @@ import { Unpackr } from 'msgpackr/unpack'
 import { isInstance } from '../runtime.ts'
 import type { Bytes } from '../types.ts'
 
-const reader = new Unpackr({ useRecords: false, int64AsType: 'bigint' })
+const unpacker = new Unpackr({ useRecords: false, int64AsType: 'bigint' })
 
 /** Throws when the bytes are not MessagePack. 64-bit integers become `bigint`. */
 export function unpack(bytes: Bytes): unknown {
-  const data: unknown = reader.unpack(bytes)
+  const data: unknown = unpacker.unpack(bytes)
   return data
 }
 
 /** Encodes data, and leaves out undefined fields. Throws a `TypeError` for anything but plain data. */
 export function pack(data: unknown): Bytes {
-  const writer = new Writer(512)
-  writer.any(data)
-  return writer.written
+  const writer = new MessagePackWriter(512)
+  writer.writeValue(data)
+  return writer.writtenBytes
 }
 
 /**
@@ -29,15 +29,15 @@ export function pack(data: unknown): Bytes {
  */
 export function packBatch(
   operations: readonly object[],
-  seqs: readonly (number | undefined)[],
-  size: number,
+  sequenceNumbers: readonly (number | undefined)[],
+  estimatedBytes: number,
 ): Bytes {
-  const writer = new Writer(size)
-  writer.header(sizedTypes.map, 1)
-  writer.any('operations')
-  writer.header(sizedTypes.list, operations.length)
-  for (const [at, operation] of operations.entries()) writer.map(operation, seqs[at])
-  return writer.written
+  const writer = new MessagePackWriter(estimatedBytes)
+  writer.writeHeader(typeBytes.map, 1)
+  writer.writeValue('operations')
+  writer.writeHeader(typeBytes.list, operations.length)
+  for (const [index, operation] of operations.entries()) writer.writeMap(operation, sequenceNumbers[index])
+  return writer.writtenBytes
 }
 
 /**
@@ -45,38 +45,38 @@ export function packBatch(
  * `inlineLimit` is added to the type byte `inline`. A larger size follows the type byte `u8`, `u16` or
  * `u16 + 1`, in 8, 16 or 32 bits. Lists and maps have no 8-bit form.
  */
-type SizedType = {
+type TypeBytes = {
   readonly inline: number
   readonly inlineLimit: number
   readonly u8: number | undefined
   readonly u16: number
 }
 
-const sizedTypes = {
+const typeBytes = {
   unsigned: { inline: 0, inlineLimit: 128, u8: 0xcc, u16: 0xcd },
   text: { inline: 0xa0, inlineLimit: 32, u8: 0xd9, u16: 0xda },
   bytes: { inline: 0, inlineLimit: 0, u8: 0xc4, u16: 0xc5 },
   list: { inline: 0x90, inlineLimit: 16, u8: undefined, u16: 0xdc },
   map: { inline: 0x80, inlineLimit: 16, u8: undefined, u16: 0xde },
-} as const satisfies Record<string, SizedType>
+} as const satisfies Record<string, TypeBytes>
 
-const utf8 = new TextEncoder()
+const utf8Encoder = new TextEncoder()
 
-class Writer {
-  #bytes: Bytes
+class MessagePackWriter {
+  #buffer: Bytes
   #offset = 0
 
   constructor(size: number) {
-    this.#bytes = new Uint8Array(size)
+    this.#buffer = new Uint8Array(size)
   }
 
-  get written(): Bytes {
-    return this.#bytes.subarray(0, this.#offset)
+  get writtenBytes(): Bytes {
+    return this.#buffer.subarray(0, this.#offset)
   }
 
-  any(data: unknown): void {
+  writeValue(data: unknown): void {
     if (typeof data === 'string') this.#writeText(data)
-    else if (typeof data === 'number' && data >>> 0 === data) this.header(sizedTypes.unsigned, data)
+    else if (typeof data === 'number' && data >>> 0 === data) this.writeHeader(typeBytes.unsigned, data)
     else if (typeof data === 'number') this.#reserve64Bits(0xcb).setFloat64(0, data)
     else if (typeof data === 'boolean') this.#writeTypeByte(data ? 0xc3 : 0xc2, 0, 0)
     else if (typeof data === 'bigint' && BigInt.asIntN(64, data) === data)
@@ -84,28 +84,28 @@ class Writer {
     else if (data === null || data === undefined) this.#writeTypeByte(0xc0, 0, 0)
     else if (typeof data !== 'object') throw new TypeError(`A request cannot contain this ${typeof data}`)
     else if (Array.isArray(data)) this.#writeList(data)
-    else if (isInstance(data, 'Uint8Array')) this.#writeSized(sizedTypes.bytes, data)
-    else if (isInstance(data, 'ArrayBuffer')) this.#writeSized(sizedTypes.bytes, new Uint8Array(data))
-    else this.map(data, undefined)
+    else if (isInstance(data, 'Uint8Array')) this.#writeWithSize(typeBytes.bytes, data)
+    else if (isInstance(data, 'ArrayBuffer')) this.#writeWithSize(typeBytes.bytes, new Uint8Array(data))
+    else this.writeMap(data, undefined)
   }
 
   /** Writes an object as a map. If `seq` is defined, it becomes the first field. */
-  map(fields: object, seq: number | undefined): void {
-    const start = this.#offset
-    this.header(sizedTypes.map, 0)
-    let count = this.#writeField('seq', seq)
+  writeMap(fields: object, seq: number | undefined): void {
+    const startOffset = this.#offset
+    this.writeHeader(typeBytes.map, 0)
+    let fieldCount = this.#writeField('seq', seq)
     for (const name in fields)
-      if (Object.hasOwn(fields, name)) count += this.#writeField(name, fields[name as keyof object])
-    if (count < sizedTypes.map.inlineLimit) {
-      this.#bytes[start] = sizedTypes.map.inline + count
+      if (Object.hasOwn(fields, name)) fieldCount += this.#writeField(name, fields[name as keyof object])
+    if (fieldCount < typeBytes.map.inlineLimit) {
+      this.#buffer[startOffset] = typeBytes.map.inline + fieldCount
       return
     }
-    const content = this.#bytes.slice(start + 1, this.#offset)
-    this.#offset = start
-    this.#writeSized(sizedTypes.map, content, count)
+    const content = this.#buffer.slice(startOffset + 1, this.#offset)
+    this.#offset = startOffset
+    this.#writeWithSize(typeBytes.map, content, fieldCount)
   }
 
-  header({ inline, inlineLimit, u8, u16 }: SizedType, size: number): void {
+  writeHeader({ inline, inlineLimit, u8, u16 }: TypeBytes, size: number): void {
     if (size < inlineLimit) this.#writeTypeByte(inline + size, 0, 0)
     else if (size < 0x100 && u8 !== undefined) this.#writeTypeByte(u8, size, 1)
     else if (size < 0x10000) this.#writeTypeByte(u16, size, 2)
@@ -116,59 +116,59 @@ class Writer {
   #writeField(name: string, field: unknown): 0 | 1 {
     if (field === undefined) return 0
     this.#writeText(name)
-    this.any(field)
+    this.writeValue(field)
     return 1
   }
 
   #writeList(items: readonly unknown[]): void {
-    this.header(sizedTypes.list, items.length)
-    for (const item of items) this.any(item)
+    this.writeHeader(typeBytes.list, items.length)
+    for (const item of items) this.writeValue(item)
   }
 
   #writeText(text: string): void {
-    const start = this.#offset
-    this.header(sizedTypes.text, text.length)
+    const startOffset = this.#offset
+    this.writeHeader(typeBytes.text, text.length)
     const bytes = this.#reserveBytes(text.length)
-    let at = this.#offset
+    let writeOffset = this.#offset
     let combinedCharCodeBits = 0
     // Assumes that the text is ASCII, and copies it in a loop, which is faster than `TextEncoder` for short
     // texts. If a character turns out not to be ASCII, the text is written again as UTF-8 below.
     for (let index = 0; index < text.length; index++) {
-      const code = text.charCodeAt(index)
-      combinedCharCodeBits |= code
-      bytes[at++] = code
+      const charCode = text.charCodeAt(index)
+      combinedCharCodeBits |= charCode
+      bytes[writeOffset++] = charCode
     }
-    this.#offset = combinedCharCodeBits < 0x80 ? at : start
-    if (combinedCharCodeBits >= 0x80) this.#writeSized(sizedTypes.text, utf8.encode(text))
+    this.#offset = combinedCharCodeBits < 0x80 ? writeOffset : startOffset
+    if (combinedCharCodeBits >= 0x80) this.#writeWithSize(typeBytes.text, utf8Encoder.encode(text))
   }
 
-  #writeSized(type: SizedType, content: Uint8Array, size = content.length): void {
-    this.header(type, size)
+  #writeWithSize(type: TypeBytes, content: Uint8Array, size = content.length): void {
+    this.writeHeader(type, size)
     this.#reserveBytes(content.length).set(content, this.#offset)
     this.#offset += content.length
   }
 
-  /** Writes a type byte, followed by `value` in `width` bytes. */
-  #writeTypeByte(type: number, value: number, width: number): void {
-    const bytes = this.#reserveBytes(1 + width)
+  /** Writes a type byte, followed by `value` in `widthBytes` bytes. */
+  #writeTypeByte(type: number, value: number, widthBytes: number): void {
+    const bytes = this.#reserveBytes(1 + widthBytes)
     bytes[this.#offset++] = type
-    for (let shift = 8 * width - 8; shift >= 0; shift -= 8) bytes[this.#offset++] = value >>> shift
+    for (let shift = 8 * widthBytes - 8; shift >= 0; shift -= 8) bytes[this.#offset++] = value >>> shift
   }
 
   /** Writes a type byte, and returns a view of the 64 bits after it for the caller to fill. */
   #reserve64Bits(type: number): DataView {
     this.#writeTypeByte(type, 0, 8)
-    return new DataView(this.#bytes.buffer, this.#offset - 8)
+    return new DataView(this.#buffer.buffer, this.#offset - 8)
   }
 
   #reserveBytes(length: number): Bytes {
-    if (this.#offset + length > this.#bytes.length) {
+    if (this.#offset + length > this.#buffer.length) {
       // The new buffer has 512 bytes to spare, so that the small fields after a large value do not make it
       // grow again.
       const largerBuffer = new Uint8Array(2 * this.#offset + length + 512)
-      largerBuffer.set(this.written)
-      this.#bytes = largerBuffer
+      largerBuffer.set(this.writtenBytes)
+      this.#buffer = largerBuffer
     }
-    return this.#bytes
+    return this.#buffer
   }
 }

@@ -4,8 +4,8 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { withResolvers } from '../runtime.ts'
-import { Secrets, type TokenFunction } from './secrets.ts'
-import type { Wait, WriteIds } from './session.ts'
+import { SecretSource, type TokenFunction } from './secrets.ts'
+import type { WaitLimits, WriteIdSource } from './session.ts'
 import { abortable } from './sleep.ts'
 
 /**
@@ -20,13 +20,13 @@ export type TokenSource = string | TokenFunction
  * A secret, with the source of ids (usually a session) for the writes that use this secret. Calls with the
  * same secret usually share this object, and calls with different secrets never do.
  */
-export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIds }
+export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIdSource }
 
 /**
  * The client keeps the sessions of at most this many secrets. An evicted secret opens a new session when it
  * is used again.
  */
-const maxSecrets = 4096
+const maxCachedCredentials = 4096
 
 export class Credentials {
   /**
@@ -34,16 +34,19 @@ export class Credentials {
    * function, this credential has no secret, and each call must get its own from `current()`.
    */
   readonly fixed: Credential
-  readonly #secretSource: Secrets | undefined
-  readonly #newWriteIds: (credential: () => Credential) => WriteIds
+  readonly #secretSource: SecretSource | undefined
+  readonly #newWriteIds: (credential: () => Credential) => WriteIdSource
   /** The credential of each secret, least recently used first. */
   readonly #credentialsBySecret = new Map<string | undefined, Credential>()
   #lastUsedCredential: Credential | undefined
 
-  constructor(source: string | Secrets | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
-    this.#secretSource = source instanceof Secrets ? source : undefined
+  constructor(
+    source: string | SecretSource | undefined,
+    newWriteIds: (credential: () => Credential) => WriteIdSource,
+  ) {
+    this.#secretSource = source instanceof SecretSource ? source : undefined
     this.#newWriteIds = newWriteIds
-    this.fixed = this.#credentialOf(source instanceof Secrets ? undefined : source)
+    this.fixed = this.#credentialForSecret(source instanceof SecretSource ? undefined : source)
   }
 
   get mayChange(): boolean {
@@ -62,12 +65,12 @@ export class Credentials {
    * Returns the caller's credential. Fails with the error of the token function, with the signal's reason, or
    * with `deadline-exceeded`.
    */
-  current(wait: Wait): Credential | Promise<Credential> {
+  current(waitLimits: WaitLimits): Credential | Promise<Credential> {
     if (this.#secretSource === undefined) return this.fixed
     const secret = this.#secretSource.current()
     return secret instanceof Promise
-      ? withDeadline(secret, wait).then((found) => this.#credentialOf(found))
-      : this.#credentialOf(secret)
+      ? withDeadline(secret, waitLimits).then((resolvedSecret) => this.#credentialForSecret(resolvedSecret))
+      : this.#credentialForSecret(secret)
   }
 
   /**
@@ -75,16 +78,16 @@ export class Credentials {
    * token function may depend on the caller's async context, which is gone by then. So the promise callback
    * that calls it is registered now, in that context.
    */
-  prepareRenewal(wait: Wait): () => Promise<Credential> {
+  prepareRenewal(waitLimits: WaitLimits): () => Promise<Credential> {
     const { promise, resolve } = withResolvers<void>()
-    const credential = promise.then(() => this.current(wait))
+    const credential = promise.then(() => this.current(waitLimits))
     return () => {
       resolve()
       return credential
     }
   }
 
-  #credentialOf(secret: string | undefined): Credential {
+  #credentialForSecret(secret: string | undefined): Credential {
     if (this.#lastUsedCredential !== undefined && this.#lastUsedCredential.secret === secret)
       return this.#lastUsedCredential
     const credential: Credential = this.#credentialsBySecret.get(secret) ?? {
@@ -93,14 +96,14 @@ export class Credentials {
     }
     this.#credentialsBySecret.delete(secret)
     this.#credentialsBySecret.set(secret, credential)
-    if (this.#credentialsBySecret.size > maxSecrets)
+    if (this.#credentialsBySecret.size > maxCachedCredentials)
       this.#credentialsBySecret.delete(this.#credentialsBySecret.keys().next().value)
     this.#lastUsedCredential = credential
     return credential
   }
 }
 
-function withDeadline<Value>(promise: Promise<Value>, { deadline, signal }: Wait): Promise<Value> {
+function withDeadline<Value>(promise: Promise<Value>, { deadline, signal }: WaitLimits): Promise<Value> {
   return new Promise((resolve, reject) => {
     const message = 'The request was not sent: the token function did not return a secret within the timeout'
     const timer = setTimeout(

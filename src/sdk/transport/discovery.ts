@@ -24,7 +24,7 @@ export class Discovery {
    * The revision of the cluster description from which the current list of members came. A description with a
    * lower revision is ignored.
    */
-  #revision = 0
+  #descriptionRevision = 0
   #isStopped = false
 
   constructor(deps: DiscoveryDependencies) {
@@ -44,7 +44,7 @@ export class Discovery {
     if (this.#isRefreshing || this.#isStopped) return
     const delayMs = this.#refreshedAt + minRefreshIntervalMs - this.#deps.now()
     if (delayMs <= 0) void this.#refresh()
-    else this.#refreshIn(delayMs)
+    else this.#scheduleRefresh(delayMs)
   }
 
   stop(): void {
@@ -59,7 +59,7 @@ export class Discovery {
     // refreshes.
     this.#isRefreshing = !hasIsolatedRequests
     this.#refreshedAt = this.#deps.now()
-    this.#refreshIn(refreshIntervalMs)
+    this.#scheduleRefresh(refreshIntervalMs)
     try {
       this.applyDescription(await this.#deps.load())
     } catch {
@@ -77,15 +77,16 @@ export class Discovery {
   applyDescription({ members, leader, revision }: ClusterDescription): void {
     // Ignores the description if the responding node may be out of date. A node that is missing from its own
     // list was removed, and a node without a leader may be cut off.
-    if (leader === undefined || !members.some(({ self }) => self) || revision < this.#revision) return
-    this.#revision = revision
+    if (leader === undefined || !members.some(({ self }) => self) || revision < this.#descriptionRevision)
+      return
+    this.#descriptionRevision = revision
     this.#deps.onMembers(members)
   }
 
-  #refreshIn(ms: number): void {
+  #scheduleRefresh(delayMs: number): void {
     if (hasIsolatedRequests) return
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => void this.#refresh(), ms)
+    this.#timer = setTimeout(() => void this.#refresh(), delayMs)
     unref(this.#timer)
   }
 }

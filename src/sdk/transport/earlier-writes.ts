@@ -1,13 +1,13 @@
 // Makes a write wait for the earlier writes of its keys, or adds it to their batch (`safety.md`, rule 18).
 // `write-order.ts` determines the earlier writes.
 
-import { OrderWait, orderTimeoutError, type Place } from '../write-order.ts'
+import { OrderWait, orderTimeoutError, type PlaceInWriteOrder } from '../write-order.ts'
 import { canShareRequest } from './batcher.ts'
-import { attemptAhead, type Call, callAt, maxOpenAttempts } from './call.ts'
+import { attemptOfPreviousWrite, type Call, callAtPlace, maxOpenAttempts } from './call.ts'
 import type { Timeouts } from './timeouts.ts'
 
 /** The methods of the `Requester` that a waiting write needs. */
-export type Dispatcher = {
+export type CallDispatcher = {
   /** The timeout of a call, in milliseconds. */
   readonly timeoutMs: number
   timeouts(): Timeouts
@@ -27,11 +27,11 @@ export type Dispatcher = {
  * joins that write's batch if possible, and otherwise waits. Returns false, and does nothing, if there is no
  * earlier write. Throws the signal's reason.
  */
-export function waitsForEarlierWrites(dispatcher: Dispatcher, call: Call, now: number): boolean {
+export function deferBehindEarlierWrites(dispatcher: CallDispatcher, call: Call, now: number): boolean {
   const { place } = call
   if (place === undefined || place.isFirst) return false
   call.request.signal?.throwIfAborted()
-  if (!joinBatchAhead(dispatcher, call, now)) waitUntilFirst(dispatcher, call, place)
+  if (!joinBatchOfPreviousWrite(dispatcher, call, now)) waitUntilFirst(dispatcher, call, place)
   return true
 }
 
@@ -39,8 +39,8 @@ export function waitsForEarlierWrites(dispatcher: Dispatcher, call: Call, now: n
  * Begins an attempt in the batch of the previous write of the key. Returns false if that batch was already
  * sent, or cannot take the call.
  */
-function joinBatchAhead(dispatcher: Dispatcher, call: Call, now: number): boolean {
-  const previousWriteAttempt = attemptAhead(call)
+function joinBatchOfPreviousWrite(dispatcher: CallDispatcher, call: Call, now: number): boolean {
+  const previousWriteAttempt = attemptOfPreviousWrite(call)
   if (previousWriteAttempt?.batch !== 'queued' || previousWriteAttempt.credential !== call.credential)
     return false
   if (
@@ -51,19 +51,19 @@ function joinBatchAhead(dispatcher: Dispatcher, call: Call, now: number): boolea
   const { writeIds } = call.credential
   call.writeId ??= writeIds.tryTakeForBatch?.(now) ?? writeIds.tryTake(now)
   if (!canShareRequest(call)) return false
-  if (call.current instanceof OrderWait) call.current.cancel()
+  if (call.currentStep instanceof OrderWait) call.currentStep.cancel()
   dispatcher.start(call, previousWriteAttempt.endpoint, now)
   return true
 }
 
-export function waitUntilFirst(dispatcher: Dispatcher, call: Call, place: Place): void {
+export function waitUntilFirst(dispatcher: CallDispatcher, call: Call, place: PlaceInWriteOrder): void {
   releaseUnusedSequenceNumber(call)
   call.hasWaited = true
   const giveUp = (error: unknown): void => {
-    call.current = undefined
+    call.currentStep = undefined
     void dispatcher.onRefusal(call, call.request.signal?.aborted ? error : (call.lastError ?? error))
   }
-  call.current = new OrderWait(place, {
+  call.currentStep = new OrderWait(place, {
     deadline: { at: call.deadline, timeouts: dispatcher.timeouts() },
     signal: call.request.signal,
     onFailure: giveUp,
@@ -80,7 +80,7 @@ export function waitUntilFirst(dispatcher: Dispatcher, call: Call, place: Place)
  * come too late, and the caller would get `outcome-unknown`. If the write is not sent, the caller knows that
  * it had no effect.
  */
-function isNearDeadline(dispatcher: Dispatcher, call: Call, now: number, endpoint?: string): boolean {
+function isNearDeadline(dispatcher: CallDispatcher, call: Call, now: number, endpoint?: string): boolean {
   if (now + dispatcher.timeoutMs / 10 > call.deadline) return true
   return endpoint !== undefined && dispatcher.wouldMissRefusal(call, endpoint, now)
 }
@@ -89,11 +89,11 @@ function isNearDeadline(dispatcher: Dispatcher, call: Call, now: number, endpoin
  * Adds the writes that wait for this call, because they have the same key, to the batch of this call's new
  * attempt.
  */
-export function batchFollowers(dispatcher: Dispatcher, call: Call, start: number): void {
-  let nextCall = callAt(call.place?.follower)
-  while (nextCall?.current instanceof OrderWait && joinBatchAhead(dispatcher, nextCall, start))
-    nextCall = callAt(nextCall.place?.follower)
-  if (nextCall?.current instanceof OrderWait) releaseUnusedSequenceNumber(nextCall)
+export function addWaitingWritesToBatch(dispatcher: CallDispatcher, call: Call, start: number): void {
+  let nextCall = callAtPlace(call.place?.nextWrite)
+  while (nextCall?.currentStep instanceof OrderWait && joinBatchOfPreviousWrite(dispatcher, nextCall, start))
+    nextCall = callAtPlace(nextCall.place?.nextWrite)
+  if (nextCall?.currentStep instanceof OrderWait) releaseUnusedSequenceNumber(nextCall)
 }
 
 /**
@@ -102,7 +102,7 @@ export function batchFollowers(dispatcher: Dispatcher, call: Call, start: number
  * none.
  */
 function releaseUnusedSequenceNumber(call: Call): void {
-  if (call.failuresByEndpoint !== undefined || call.writeId?.numbered === undefined) return
+  if (call.failuresByEndpoint !== undefined || call.writeId?.sequenceNumber === undefined) return
   call.writeId.end()
   call.writeId = undefined
 }

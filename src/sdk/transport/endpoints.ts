@@ -4,7 +4,7 @@
 
 import type { MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { LeaderTrial } from './leader-trial.ts'
+import { LeaderLatencyTrial } from './leader-trial.ts'
 import { NearestNodes } from './nearest.ts'
 
 /**
@@ -41,12 +41,12 @@ export function parseEndpoints(addresses: readonly string[]): readonly string[] 
  * Joins an endpoint from `parseEndpoints` and a path to a URL. Throws if the path does not begin with a
  * slash. Such a path would become part of the host name, and the token would be sent to another host.
  */
-export function urlAt(endpoint: string, path: string): string {
+export function buildUrl(endpoint: string, path: string): string {
   if (!path.startsWith('/')) throw new Error(`A path must begin with a slash; it is ${JSON.stringify(path)}`)
   return `${endpoint}${path}`
 }
 
-function isEndpoint(address: string): boolean {
+function isValidEndpointUrl(address: string): boolean {
   const url = URL.canParse(address) ? new URL(address) : null
   const isPlainUrl =
     url !== null && url.username === '' && url.password === '' && url.search === '' && url.hash === ''
@@ -54,7 +54,7 @@ function isEndpoint(address: string): boolean {
 }
 
 function parseEndpoint(address: string): string {
-  if (!isEndpoint(address)) {
+  if (!isValidEndpointUrl(address)) {
     throw new TrivetError(
       'invalid-request',
       `An endpoint must be a URL such as https://kv-1:7001, without credentials or query; it is ${JSON.stringify(address)}`,
@@ -84,7 +84,7 @@ export class Endpoints {
   #leaderId: string | undefined
   /** The address at which the leader has responded. */
   #leaderAddress: string | undefined
-  readonly #leaderTrial = new LeaderTrial()
+  readonly #leaderTrial = new LeaderLatencyTrial()
   readonly #nearestNodes: NearestNodes
   /** The read replicas that discovery has found. They may be far away, so only stale reads prefer them. */
   #discoveredReplicas: readonly string[] = []
@@ -133,10 +133,10 @@ export class Endpoints {
   }
 
   /** Records how long the response to a read of keys took, in milliseconds. */
-  recordLatency(address: string, ms: number, now: number): void {
+  recordLatency(address: string, latencyMs: number, now: number): void {
     const isLeader = this.isLeaderAt(address)
     if (isLeader || address === this.#addresses[this.#currentIndex])
-      this.#leaderTrial.recordLatency(ms, { isLeader, now })
+      this.#leaderTrial.recordLatency(latencyMs, { isLeader, now })
   }
 
   /** All endpoints, best first. `now` is a value of `performance.now()`. */
@@ -150,22 +150,22 @@ export class Endpoints {
     const withoutReplicas = addressesFromCurrent.filter(
       (address) => !this.#discoveredReplicas.includes(address),
     )
-    const order = [
+    const candidateAddresses = [
       ...new Set([...leaderAddress, ...nearestAddresses, ...withoutReplicas, ...addressesFromCurrent]),
     ]
     const penaltyEndOf = (address: string): number => {
       const penaltyEndsAt = this.#penaltyEndByAddress.get(address) ?? 0
       return penaltyEndsAt > now ? penaltyEndsAt : 0
     }
-    return order.sort((a, b) => penaltyEndOf(a) - penaltyEndOf(b))
+    return candidateAddresses.sort((a, b) => penaltyEndOf(a) - penaltyEndOf(b))
   }
 
   /** Records which node has responded at this address, and which leader that node has named. */
-  recordNode(address: string, node: string | null, leader: string | null): void {
-    const isNewLeader = leader !== null && leader !== this.#leaderId
-    if (node === null || (!isNewLeader && this.#nodeIdByAddress.get(address) === node)) return
-    this.#nodeIdByAddress.set(address, node)
-    if (leader !== null) this.#leaderId = leader
+  recordNode(address: string, nodeId: string | null, leaderId: string | null): void {
+    const isNewLeader = leaderId !== null && leaderId !== this.#leaderId
+    if (nodeId === null || (!isNewLeader && this.#nodeIdByAddress.get(address) === nodeId)) return
+    this.#nodeIdByAddress.set(address, nodeId)
+    if (leaderId !== null) this.#leaderId = leaderId
     this.#findLeaderAddress()
   }
 
@@ -184,24 +184,24 @@ export class Endpoints {
   }
 
   #findLeaderAddress(): void {
-    const leader = this.#leaderId
+    const leaderId = this.#leaderId
     const leaderAddress =
-      leader === undefined
+      leaderId === undefined
         ? undefined
-        : this.#addresses.find((address) => this.#nodeIdByAddress.get(address) === leader)
+        : this.#addresses.find((address) => this.#nodeIdByAddress.get(address) === leaderId)
     if (leaderAddress !== this.#leaderAddress) this.#leaderTrial.reset()
     this.#leaderAddress = leaderAddress
   }
 
   /** Puts the addresses of the cluster's members first, before the endpoints that the client was given. */
   setMembers(members: readonly Pick<MemberDescription, 'http' | 'readOnly'>[]): void {
-    const addressesOf = (selected: typeof members) =>
-      selected
+    const addressesOf = (selectedMembers: typeof members) =>
+      selectedMembers
         .map(({ http }) => http)
-        .filter(isEndpoint)
+        .filter(isValidEndpointUrl)
         .map(parseEndpoint)
-    const replicas = addressesOf(members.filter(({ readOnly }) => readOnly))
-    this.#discoveredReplicas = replicas.filter((address) => !this.#givenAddresses.includes(address))
+    const replicaAddresses = addressesOf(members.filter(({ readOnly }) => readOnly))
+    this.#discoveredReplicas = replicaAddresses.filter((address) => !this.#givenAddresses.includes(address))
     const currentAddress = this.#addresses[this.#currentIndex]
     this.#addresses = [...new Set([...addressesOf(members), ...this.#givenAddresses])]
     for (const mapByAddress of [this.#penaltyEndByAddress, this.#nodeIdByAddress]) {

@@ -64,7 +64,7 @@ export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   ? {}
   : { 'User-Agent': userAgent, 'Accept-Encoding': 'identity' }
 
-export function exchangeBy(fetch: Fetch): Exchange {
+export function createFetchExchange(fetch: Fetch): Exchange {
   return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
     const bodyOption = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...bodyOption })
@@ -79,7 +79,7 @@ export function exchangeBy(fetch: Fetch): Exchange {
  * Joins the chunks of a body into a new buffer. Even a single chunk is copied, because it is a view that
  * would keep the socket's much larger buffer in memory.
  */
-export function concatenated(chunks: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+export function concatChunks(chunks: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(chunks.reduce((length, chunk) => length + chunk.length, 0))
   let offset = 0
   for (const chunk of chunks) {

@@ -6,15 +6,15 @@
 
 import { decodedResponse } from './content-coding.ts'
 import {
-  concatenated,
+  concatChunks,
+  createFetchExchange,
   type Exchange,
   type ExchangeRequest,
   type ExchangeResponse,
-  exchangeBy,
   type ResponseHeaders,
 } from './exchange.ts'
 
-const exchangeByGlobalFetch = exchangeBy((url, init) => globalThis.fetch(url, init))
+const exchangeByGlobalFetch = createFetchExchange((url, init) => globalThis.fetch(url, init))
 
 export const defaultExchange: Exchange = (url, request) => {
   const dispatcher = isBuiltInFetch() ? findDispatcher() : undefined
@@ -27,7 +27,7 @@ export const defaultExchange: Exchange = (url, request) => {
  * Node 18 and later keep undici's global dispatcher under this symbol, and `fetch` uses it. Applications set
  * their own dispatcher there, for a proxy, for tests, or for a CA.
  */
-const globalDispatcher = Symbol.for('undici.globalDispatcher.1')
+const globalDispatcherSymbol = Symbol.for('undici.globalDispatcher.1')
 
 type DispatchHandler = {
   onConnect(abort: (reason?: unknown) => void): void
@@ -38,7 +38,7 @@ type DispatchHandler = {
   onError(error: unknown): void
 }
 
-type Dispatcher = {
+type UndiciDispatcher = {
   dispatch(
     request: Pick<ExchangeRequest, 'method' | 'headers' | 'body'> & {
       readonly origin: string
@@ -50,10 +50,10 @@ type Dispatcher = {
   ): boolean
 }
 
-const globals = globalThis as {
+const globalScope = globalThis as {
   readonly fetch?: unknown
   readonly Headers?: unknown
-  readonly [globalDispatcher]?: Dispatcher
+  readonly [globalDispatcherSymbol]?: UndiciDispatcher
 }
 
 let lastCheckedFetch: unknown
@@ -65,7 +65,7 @@ let isLastFetchBuiltIn = false
  * load it.
  */
 function isBuiltInFetch(): boolean {
-  const { fetch } = globals
+  const { fetch } = globalScope
   if (fetch !== lastCheckedFetch) {
     lastCheckedFetch = fetch
     isLastFetchBuiltIn =
@@ -75,14 +75,17 @@ function isBuiltInFetch(): boolean {
   return isLastFetchBuiltIn
 }
 
-function findDispatcher(): Dispatcher | undefined {
+function findDispatcher(): UndiciDispatcher | undefined {
   // If the dispatcher does not exist yet, this reads the global `Headers` for its side effect. That makes
   // Node load undici, which creates the dispatcher.
-  return globals[globalDispatcher] ?? (globals.Headers === undefined ? undefined : globals[globalDispatcher])
+  return (
+    globalScope[globalDispatcherSymbol] ??
+    (globalScope.Headers === undefined ? undefined : globalScope[globalDispatcherSymbol])
+  )
 }
 
 function exchangeByDispatcher(
-  dispatcher: Dispatcher,
+  dispatcher: UndiciDispatcher,
   url: string,
   { method, headers, body, cancellation, onHeaders }: ExchangeRequest,
 ): Promise<ExchangeResponse> {
@@ -90,9 +93,16 @@ function exchangeByDispatcher(
   return new Promise((resolve, reject) => {
     const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
     // `reset: false` keeps the connection open after a HEAD request. By default undici would close it.
-    const reset = method === 'HEAD' ? false : undefined
+    const closesConnection = method === 'HEAD' ? false : undefined
     dispatcher.dispatch(
-      { origin: url.slice(0, pathOffset), path: url.slice(pathOffset), method, headers, body, reset },
+      {
+        origin: url.slice(0, pathOffset),
+        path: url.slice(pathOffset),
+        method,
+        headers,
+        body,
+        reset: closesConnection,
+      },
       response,
     )
   })
@@ -137,7 +147,7 @@ class DispatchedResponse implements DispatchHandler {
   onComplete(): void {
     this.#abort = undefined
     const headers = new RawHeaders(this.#headers)
-    this.#deps.resolve(decodedResponse({ status: this.#status, headers, body: concatenated(this.#chunks) }))
+    this.#deps.resolve(decodedResponse({ status: this.#status, headers, body: concatChunks(this.#chunks) }))
   }
 
   onError(error: unknown): void {
@@ -159,16 +169,16 @@ class DispatchedResponse implements DispatchHandler {
 class RawHeaders implements ResponseHeaders {
   readonly #rawHeaders: readonly Uint8Array[]
 
-  constructor(raw: readonly Uint8Array[]) {
-    this.#rawHeaders = raw
+  constructor(rawHeaders: readonly Uint8Array[]) {
+    this.#rawHeaders = rawHeaders
   }
 
   get(name: string): string | null {
     let headerValue: string | null = null
-    for (let at = 0; at + 1 < this.#rawHeaders.length; at += 2) {
-      const field = this.#rawHeaders[at]
-      if (field?.length !== name.length || !hasHeaderName(field, name)) continue
-      const value = decodeLatin1(this.#rawHeaders[at + 1] ?? [])
+    for (let index = 0; index + 1 < this.#rawHeaders.length; index += 2) {
+      const headerBytes = this.#rawHeaders[index]
+      if (headerBytes?.length !== name.length || !hasHeaderName(headerBytes, name)) continue
+      const value = decodeLatin1(this.#rawHeaders[index + 1] ?? [])
       headerValue = headerValue === null ? value : `${headerValue}, ${value}`
     }
     return headerValue
@@ -176,14 +186,14 @@ class RawHeaders implements ResponseHeaders {
 }
 
 /** Compares names of equal length, ignoring case. */
-function hasHeaderName(field: Uint8Array, name: string): boolean {
+function hasHeaderName(headerBytes: Uint8Array, name: string): boolean {
   // Compares from the end, where names differ sooner, because most of the headers begin with `Trivet-`.
-  for (let at = name.length - 1; at >= 0; at--)
-    if (((field[at] ?? 0) | 0x20) !== (name.charCodeAt(at) | 0x20)) return false
+  for (let index = name.length - 1; index >= 0; index--)
+    if (((headerBytes[index] ?? 0) | 0x20) !== (name.charCodeAt(index) | 0x20)) return false
   return true
 }
 
 /** Decodes the bytes of a header as Latin-1, as `fetch` does. */
-function decodeLatin1(field: ArrayLike<number>): string {
-  return Reflect.apply(String.fromCharCode, undefined, field)
+function decodeLatin1(headerBytes: ArrayLike<number>): string {
+  return Reflect.apply(String.fromCharCode, undefined, headerBytes)
 }

@@ -49,7 +49,7 @@ const unusedAfterMs = 100
 const originsWithDroppedConnections = new Set<string>()
 /** The origins where a request of the SDK has failed or was aborted. */
 const failedOrigins = new Set<string>()
-const connections = new Map<Socket, Connection>()
+const connectionBySocket = new Map<Socket, Connection>()
 const connectionOfRequest = new Map<object, Connection>()
 let isTracking = false
 
@@ -61,9 +61,10 @@ export function trackConnections(): void {
   if (isTracking) return
   isTracking = true
   const { process } = globalThis as { readonly process?: NodeProcess }
-  const channels = process?.versions?.undici && process.getBuiltinModule?.('node:diagnostics_channel')
-  if (!channels) return
-  channels.subscribe('undici:client:connected', ({ socket, connectParams: { protocol, host } }) => {
+  const diagnosticsChannel =
+    process?.versions?.undici && process.getBuiltinModule?.('node:diagnostics_channel')
+  if (!diagnosticsChannel) return
+  diagnosticsChannel.subscribe('undici:client:connected', ({ socket, connectParams: { protocol, host } }) => {
     const connection = trackConnection(socket, `${protocol}//${host}`)
     // When a request is aborted, Node's `fetch` opens a replacement connection that carries no request. It
     // may open only after `dropIdleConnections` has run, and may lead to the failed node again. So a new
@@ -71,20 +72,20 @@ export function trackConnections(): void {
     if (originsWithDroppedConnections.has(connection.origin))
       unref(
         setTimeout(() => {
-          if (isLeftByAbort(socket, connection)) socket.destroy()
+          if (isLeftOverFromAbort(socket, connection)) socket.destroy()
         }, unusedAfterMs),
       )
   })
-  channels.subscribe('undici:client:sendHeaders', ({ socket, request }) => {
-    const connection = connections.get(socket) ?? trackConnection(socket, String(request.origin))
+  diagnosticsChannel.subscribe('undici:client:sendHeaders', ({ socket, request }) => {
+    const connection = connectionBySocket.get(socket) ?? trackConnection(socket, String(request.origin))
     if (!isSdkRequest(request)) connection.usedBy = 'application'
     if (connection.usedBy === 'application') return
     connection.usedBy = 'sdk'
     connection.requests.add(request)
     connectionOfRequest.set(request, connection)
   })
-  channels.subscribe('undici:request:trailers', ({ request }) => endRequest(request))
-  channels.subscribe('undici:request:error', ({ request }) => {
+  diagnosticsChannel.subscribe('undici:request:trailers', ({ request }) => endRequest(request))
+  diagnosticsChannel.subscribe('undici:request:error', ({ request }) => {
     if (isSdkRequest(request)) failedOrigins.add(String(request.origin))
     endRequest(request)
   })
@@ -94,10 +95,10 @@ export function trackConnections(): void {
 export function dropIdleConnections(endpoint: string): void {
   const origin = endpoint.split('/', 3).join('/')
   originsWithDroppedConnections.add(origin)
-  for (const [socket, connection] of connections) {
+  for (const [socket, connection] of connectionBySocket) {
     if (connection.requests.size > 0 || connection.origin !== origin) continue
-    if (connection.usedBy !== 'sdk' && !isLeftByAbort(socket, connection)) continue
-    connections.delete(socket)
+    if (connection.usedBy !== 'sdk' && !isLeftOverFromAbort(socket, connection)) continue
+    connectionBySocket.delete(socket)
     socket.destroy()
   }
 }
@@ -111,15 +112,15 @@ function isSdkRequest({ headers }: SentRequest): boolean {
  * HTTP/2 connection never counts. Some versions of Node do not report its requests, so it may only seem
  * unused.
  */
-function isLeftByAbort(socket: Socket, { origin, usedBy }: Connection): boolean {
+function isLeftOverFromAbort(socket: Socket, { origin, usedBy }: Connection): boolean {
   return usedBy === 'nobody' && failedOrigins.has(origin) && socket.alpnProtocol !== 'h2'
 }
 
 function trackConnection(socket: Socket, origin: string): Connection {
   const connection: Connection = { origin, requests: new Set(), usedBy: 'nobody' }
-  connections.set(socket, connection)
+  connectionBySocket.set(socket, connection)
   socket.once('close', () => {
-    connections.delete(socket)
+    connectionBySocket.delete(socket)
     for (const request of connection.requests) endRequest(request)
   })
   return connection

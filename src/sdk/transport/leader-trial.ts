@@ -18,7 +18,7 @@ const maxLatencyRatio = 0.9
 const minIntervalMs = 1000
 const maxIntervalMs = 10_000
 
-export class LeaderTrial {
+export class LeaderLatencyTrial {
   #latencies: { readonly leader: number[]; readonly usual: number[] } | undefined
   #isLeaderFaster = false
   #intervalMs = minIntervalMs
@@ -40,11 +40,14 @@ export class LeaderTrial {
   }
 
   /** Records how long a read took, in milliseconds. */
-  recordLatency(ms: number, { isLeader, now }: { readonly isLeader: boolean; readonly now: number }): void {
+  recordLatency(
+    latencyMs: number,
+    { isLeader, now }: { readonly isLeader: boolean; readonly now: number },
+  ): void {
     const latencies = this.#latencies
     if (latencies === undefined) return
-    const samples = isLeader ? latencies.leader : latencies.usual
-    if (samples.length < readsPerEndpoint) samples.push(ms)
+    const latencySamples = isLeader ? latencies.leader : latencies.usual
+    if (latencySamples.length < readsPerEndpoint) latencySamples.push(latencyMs)
     if (latencies.leader.length === readsPerEndpoint && latencies.usual.length === readsPerEndpoint) {
       this.#endTrial(now, median(latencies.leader) < maxLatencyRatio * median(latencies.usual))
     }

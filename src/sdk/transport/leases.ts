@@ -7,15 +7,15 @@ import type { RenewalOptions } from '../leases/keep-alive.ts'
 import type { CallOptions } from '../types.ts'
 import type { ApiRequest } from './call.ts'
 import { queryString } from './paths.ts'
-import { number, read, readAs, string } from './responses.ts'
+import { parseResponse, parseResponseAs, readInteger, readString } from './responses.ts'
 import type { HttpResponse } from './retry-rules.ts'
 
-type Send = (request: ApiRequest) => Promise<HttpResponse>
+type SendApiRequest = (request: ApiRequest) => Promise<HttpResponse>
 
 export class RestLeases {
-  readonly #send: Send
+  readonly #send: SendApiRequest
 
-  constructor(send: Send) {
+  constructor(send: SendApiRequest) {
     this.#send = send
   }
 
@@ -28,7 +28,7 @@ export class RestLeases {
       effect: 'once',
       signal,
     })
-    return read(response, true, (body) => string(body, 'lease'))
+    return parseResponse(response, true, (body) => readString(body, 'lease'))
   }
 
   /** Renews a lease, and resolves with its new expiry in ISO 8601. */
@@ -37,28 +37,28 @@ export class RestLeases {
     // renewing a lease twice does no harm.
     const response = await this.#send({
       method: 'POST',
-      path: `${pathOf(id)}/renew`,
+      path: `${leasePath(id)}/renew`,
       effect: 'none',
       signal,
       hedgeMs,
     })
-    return read(response, true, (body) => string(body, 'expires'))
+    return parseResponse(response, true, (body) => readString(body, 'expires'))
   }
 
   async revoke(
     id: string,
     { signal }: CallOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number }> {
-    const response = await this.#send({ method: 'DELETE', path: pathOf(id), effect: 'once', signal })
-    return read(response, true, (body) => ({
-      revision: number(body, 'revision'),
-      deleted: number(body, 'deleted'),
+    const response = await this.#send({ method: 'DELETE', path: leasePath(id), effect: 'once', signal })
+    return parseResponse(response, true, (body) => ({
+      revision: readInteger(body, 'revision'),
+      deleted: readInteger(body, 'deleted'),
     }))
   }
 
   async inspect(id: string, { signal }: CallOptions): Promise<LeaseDetails> {
-    const response = await this.#send({ method: 'GET', path: pathOf(id), effect: 'none', signal })
-    return readAs(response, LeaseDetails)
+    const response = await this.#send({ method: 'GET', path: leasePath(id), effect: 'none', signal })
+    return parseResponseAs(response, LeaseDetails)
   }
 
   async list({ signal }: CallOptions): Promise<readonly LeaseDescription[]> {
@@ -66,7 +66,10 @@ export class RestLeases {
     let cursor: string | undefined
     do {
       const path = `/v1/leases${queryString({ cursor })}`
-      const page = readAs(await this.#send({ method: 'GET', path, effect: 'none', signal }), LeaseList)
+      const page = parseResponseAs(
+        await this.#send({ method: 'GET', path, effect: 'none', signal }),
+        LeaseList,
+      )
       leases.push(...page.leases)
       cursor = page.cursor
     } while (cursor !== undefined)
@@ -78,7 +81,7 @@ export class RestLeases {
  * Returns the REST path of a lease. The id is validated first, because `fetch` would resolve an id such as
  * `..` to another route.
  */
-function pathOf(id: string): string {
+function leasePath(id: string): string {
   if (/^[0-9a-f]{32}$/.test(id)) return `/v1/leases/${id}`
   throw new TrivetError('invalid-request', 'lease must be the id of a lease, 32 hex digits', {
     field: 'lease',

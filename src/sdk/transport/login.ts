@@ -17,14 +17,14 @@ export type Login = {
  * If a login has no response after this time, it is also sent on another connection. The delay is short,
  * because every call of the client may be waiting for the login.
  */
-const hedgeMs = 1000
+const loginHedgeDelayMs = 1000
 
 /**
  * Builds a login request. The request is always safe to retry, because a lost response only leaves a secret
  * that nobody knows. Throws `invalid-request` for an invalid rule name.
  */
 export function loginRequest(rule: string): ApiRequest {
-  return { method: 'POST', path: loginPath(rule), effect: 'none', hedgeMs }
+  return { method: 'POST', path: loginPath(rule), effect: 'none', hedgeMs: loginHedgeDelayMs }
 }
 
 export function loginPath(rule: string): string {

@@ -11,7 +11,7 @@ const minReadsBeforeMeasuring = 8
  * because the first request also has to open a connection.
  */
 const probesPerNode = 3
-const intervalMs = { usual: 30_000, afterFailure: 5_000 } as const
+const measurementIntervalMs = { usual: 30_000, afterFailure: 5_000 } as const
 /**
  * A node counts as equally near as the nearest node if its round trip is at most `factor` times as long, plus
  * `ms`. Each client picks one of these nodes at random, so that reads spread over them.
@@ -29,14 +29,14 @@ export type NearestDependencies = {
  * A node that may serve stale reads. `rank` is a random number that breaks ties between equally near nodes.
  * `roundTripMs` is undefined while the node is not known to be ready. `dueAt` is when to measure it again.
  */
-type Candidate = { readonly rank: number; roundTripMs: number | undefined; dueAt: number }
+type CandidateNode = { readonly rank: number; roundTripMs: number | undefined; dueAt: number }
 
 export class NearestNodes {
   readonly #deps: NearestDependencies
-  readonly #candidates = new Map<string, Candidate>()
+  readonly #candidates = new Map<string, CandidateNode>()
   #addresses: readonly string[] = []
   #orderedAddresses: readonly string[] = []
-  #readCount = 0
+  #staleReadCount = 0
   #nextMeasurementAt = 0
 
   constructor(deps: NearestDependencies) {
@@ -48,9 +48,9 @@ export class NearestNodes {
    * call starts any measurements that are due, without waiting for them. So an idle client measures nothing.
    */
   ordered(addresses: readonly string[], now: number): readonly string[] {
-    this.#readCount += 1
-    if (addresses.length < 2 || this.#readCount < minReadsBeforeMeasuring) return []
-    if (addresses !== this.#addresses || now >= this.#nextMeasurementAt) this.#refresh(addresses, now)
+    this.#staleReadCount += 1
+    if (addresses.length < 2 || this.#staleReadCount < minReadsBeforeMeasuring) return []
+    if (addresses !== this.#addresses || now >= this.#nextMeasurementAt) this.#measureDueNodes(addresses, now)
     return this.#orderedAddresses
   }
 
@@ -59,11 +59,11 @@ export class NearestNodes {
     const candidate = this.#candidates.get(address)
     if (candidate === undefined) return
     candidate.roundTripMs = undefined
-    candidate.dueAt = now + intervalMs.afterFailure
-    this.#sort()
+    candidate.dueAt = now + measurementIntervalMs.afterFailure
+    this.#sortByRoundTrip()
   }
 
-  #refresh(addresses: readonly string[], now: number): void {
+  #measureDueNodes(addresses: readonly string[], now: number): void {
     this.#addresses = addresses
     for (const knownAddress of this.#candidates.keys())
       if (!addresses.includes(knownAddress)) this.#candidates.delete(knownAddress)
@@ -75,25 +75,25 @@ export class NearestNodes {
       }
       this.#candidates.set(address, candidate)
       if (now < candidate.dueAt) continue
-      candidate.dueAt = now + intervalMs.usual
+      candidate.dueAt = now + measurementIntervalMs.usual
       void this.#measure(address, candidate)
     }
-    this.#sort()
+    this.#sortByRoundTrip()
   }
 
-  async #measure(address: string, candidate: Candidate): Promise<void> {
+  async #measure(address: string, candidate: CandidateNode): Promise<void> {
     const { probe, now } = this.#deps
     let fastestMs = Number.POSITIVE_INFINITY
-    for (let count = 0; count < probesPerNode; count++) {
-      const start = now()
+    for (let probeNumber = 0; probeNumber < probesPerNode; probeNumber++) {
+      const probeStartedAt = now()
       if (!(await probe(address))) return this.failed(address, now())
-      fastestMs = Math.min(fastestMs, now() - start)
+      fastestMs = Math.min(fastestMs, now() - probeStartedAt)
     }
     candidate.roundTripMs = fastestMs
-    this.#sort()
+    this.#sortByRoundTrip()
   }
 
-  #sort(): void {
+  #sortByRoundTrip(): void {
     const allCandidates = [...this.#candidates]
     const readyNodes = allCandidates.flatMap(([address, { rank, roundTripMs: ms }]) =>
       ms === undefined ? [] : [{ address, rank, ms }],

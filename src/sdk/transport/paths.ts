@@ -21,22 +21,24 @@ export function checkStoreName(store: string): string {
 /**
  * The longest percent-encoded key that the client puts into a URL. Many proxies accept URLs of at most 8 KB.
  */
-const maxPathLength = 6000
+const maxEncodedKeyLength = 6000
 
 /**
  * Matches an empty segment, `.` and `..`, which proxies and clients remove from paths, even if the slashes
  * are escaped.
  */
-const unsafeSegment = /(?:^|\/)\.{0,2}(?:\/|$)/
+const unsafeSegmentPattern = /(?:^|\/)\.{0,2}(?:\/|$)/
 
 /**
  * The path of a key. Undefined when no URL can safely carry the key: a proxy could turn it into another key,
  * or it is too long.
  */
 export function keyPath(store: string, key: string): string | undefined {
-  if (unsafeSegment.test(key)) return undefined
-  const path = /^[\w/.-]+$/.test(key) ? key : encode(key, 'invalid-key', 'key').replaceAll('%2F', '/')
-  return path.length > maxPathLength ? undefined : `${storePath(store)}/keys/${path}`
+  if (unsafeSegmentPattern.test(key)) return undefined
+  const encodedKey = /^[\w/.-]+$/.test(key)
+    ? key
+    : encodeUrlComponent(key, 'invalid-key', 'key').replaceAll('%2F', '/')
+  return encodedKey.length > maxEncodedKeyLength ? undefined : `${storePath(store)}/keys/${encodedKey}`
 }
 
 /**
@@ -56,12 +58,12 @@ export function queryString(
     const value = parameters[name]
     if (value === undefined) continue
     for (const item of Array.isArray(value) ? value : [value])
-      query += `${query === '' ? '?' : '&'}${name}=${encode(item, 'invalid-request', name)}`
+      query += `${query === '' ? '?' : '&'}${name}=${encodeUrlComponent(item, 'invalid-request', name)}`
   }
   return query
 }
 
-function encode(text: string, code: 'invalid-key' | 'invalid-request', field: string): string {
+function encodeUrlComponent(text: string, code: 'invalid-key' | 'invalid-request', field: string): string {
   try {
     return encodeURIComponent(text)
   } catch (cause) {

@@ -4,7 +4,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { decodedResponse, decodedStream } from './content-coding.ts'
-import { concatenated, type Exchange, type ExchangeRequest, type Fetch } from './exchange.ts'
+import { concatChunks, type Exchange, type ExchangeRequest, type Fetch } from './exchange.ts'
 import { defaultExchange } from './global-exchange.ts'
 import { dropIdleConnections } from './idle-connections.ts'
 import type { Transport } from './sender.ts'
@@ -25,7 +25,7 @@ type OutgoingRequest = ErrorEmitter & {
 }
 /** The keys of `freeSockets` begin with `host:port:`. */
 type Agent = { readonly freeSockets: Readonly<Record<string, readonly { destroy(): unknown }[] | undefined>> }
-type Builtins = {
+type NodeModules = {
   'node:crypto': { readonly X509Certificate: new (pem: string) => object }
   'node:https': {
     readonly Agent: new (options: { readonly ca: string; readonly keepAlive: boolean }) => Agent
@@ -35,7 +35,7 @@ type Builtins = {
     readonly Readable: { toWeb(stream: IncomingResponse): ReadableStream<Uint8Array<ArrayBuffer>> }
   }
 }
-type NodeProcess = { readonly getBuiltinModule?: <K extends keyof Builtins>(name: K) => Builtins[K] }
+type NodeProcess = { readonly getBuiltinModule?: <K extends keyof NodeModules>(name: K) => NodeModules[K] }
 
 /** `Response` refuses a body for these statuses. */
 const statusesWithoutBody: ReadonlySet<number> = new Set([204, 205, 304])
@@ -64,11 +64,11 @@ export function transportWithCa(ca: string): Required<Transport> {
       cause,
     })
   }
-  const { Agent, request: open } = loadModule('node:https')
+  const { Agent, request: httpsRequest } = loadModule('node:https')
   const { Readable } = loadModule('node:stream')
   const agent = new Agent({ ca, keepAlive: true })
 
-  const send = (
+  const sendHttpsRequest = (
     url: string,
     {
       method,
@@ -78,15 +78,20 @@ export function transportWithCa(ca: string): Required<Transport> {
     }: Omit<ExchangeRequest, 'onHeaders' | 'cancellation'> & { readonly signal: AbortSignal | undefined },
   ): Promise<IncomingResponse> =>
     new Promise((resolve, reject) => {
-      const request = open(url, { agent, method, headers, signal })
+      const request = httpsRequest(url, { agent, method, headers, signal })
       request.once('error', reject)
       request.once('response', resolve)
       request.end(body)
     })
-  const fetch: Fetch = async (url, { method = 'GET', headers, body, signal }) => {
+  const fetchWithCa: Fetch = async (url, { method = 'GET', headers, body, signal }) => {
     const headerFields = Object.fromEntries(new Headers(headers))
-    const request = { method, headers: headerFields, body: await bytesOf(body), signal: signal ?? undefined }
-    const response = await send(url, request)
+    const request = {
+      method,
+      headers: headerFields,
+      body: await bufferRequestBody(body),
+      signal: signal ?? undefined,
+    }
+    const response = await sendHttpsRequest(url, request)
     const { statusCode: status = 0, rawHeaders } = response
     const init = { status, headers: headersOf(rawHeaders) }
     if (!statusesWithoutBody.has(status))
@@ -94,8 +99,8 @@ export function transportWithCa(ca: string): Required<Transport> {
     response.resume()
     return new Response(null, init)
   }
-  const exchange: Exchange = async (url, request) => {
-    const response = await send(url, { ...request, signal: request.cancellation.signal })
+  const exchangeWithCa: Exchange = async (url, request) => {
+    const response = await sendHttpsRequest(url, { ...request, signal: request.cancellation.signal })
     request.onHeaders()
     const chunks: Uint8Array[] = []
     await new Promise<void>((resolve, reject) => {
@@ -104,31 +109,34 @@ export function transportWithCa(ca: string): Required<Transport> {
       response.once('error', reject)
     })
     const { statusCode: status = 0, rawHeaders } = response
-    return decodedResponse({ status, headers: headersOf(rawHeaders), body: concatenated(chunks) })
+    return decodedResponse({ status, headers: headersOf(rawHeaders), body: concatChunks(chunks) })
   }
-  const isSecure = (url: string) => url.startsWith('https:')
+  const isHttps = (url: string) => url.startsWith('https:')
   return {
-    fetch: (url, init) => (isSecure(url) ? fetch(url, init) : globalThis.fetch(url, init)),
-    exchange: (url, request) => (isSecure(url) ? exchange(url, request) : defaultExchange(url, request)),
+    fetch: (url, init) => (isHttps(url) ? fetchWithCa(url, init) : globalThis.fetch(url, init)),
+    exchange: (url, request) => (isHttps(url) ? exchangeWithCa(url, request) : defaultExchange(url, request)),
     dropIdle: (endpoint) =>
-      isSecure(endpoint) ? dropFreeSockets(agent, endpoint) : dropIdleConnections(endpoint),
+      isHttps(endpoint) ? dropFreeSockets(agent, endpoint) : dropIdleConnections(endpoint),
   }
 }
 
 function dropFreeSockets({ freeSockets }: Agent, endpoint: string): void {
   const { hostname, port } = new URL(endpoint)
-  const prefix = `${hostname.replace(/^\[|\]$/g, '')}:${port || 443}:`
+  const socketNamePrefix = `${hostname.replace(/^\[|\]$/g, '')}:${port || 443}:`
   for (const [name, sockets = []] of Object.entries(freeSockets))
-    if (name.startsWith(prefix)) for (const socket of sockets) socket.destroy()
+    if (name.startsWith(socketNamePrefix)) for (const socket of sockets) socket.destroy()
 }
 
-function headersOf(raw: readonly string[]): Headers {
+function headersOf(rawHeaders: readonly string[]): Headers {
   const headers = new Headers()
-  for (let at = 0; at + 1 < raw.length; at += 2) headers.append(raw[at] ?? '', raw[at + 1] ?? '')
+  for (let index = 0; index + 1 < rawHeaders.length; index += 2)
+    headers.append(rawHeaders[index] ?? '', rawHeaders[index + 1] ?? '')
   return headers
 }
 
-async function bytesOf(body: RequestInit['body']): Promise<string | Uint8Array<ArrayBuffer> | undefined> {
+async function bufferRequestBody(
+  body: RequestInit['body'],
+): Promise<string | Uint8Array<ArrayBuffer> | undefined> {
   if (body === undefined || body === null) return undefined
   if (typeof body === 'string') return body
   return new Uint8Array(await new Response(body).arrayBuffer())

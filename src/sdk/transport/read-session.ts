@@ -18,25 +18,25 @@ const maxStaleParameterPattern = /[?&]maxStale=(\d+)ms$/
  * After a response from a node of an older version, the client sends its reads without `maxStale` for at
  * least this long. Such a node would refuse the parameter.
  */
-const minFallbackMs = 10_000
+const minLinearizableFallbackMs = 10_000
 
 /** Whether this path or query has `maxStale`. */
 export function hasMaxStale(path: string): boolean {
   return maxStaleParameterPattern.test(path)
 }
 
-type Position = { readonly index: number; readonly revision: number }
+type LogPosition = { readonly index: number; readonly revision: number }
 
 /**
- * `seen` is the newest log index and revision that the client had seen when it sent the read. It is undefined
- * if the path has no `maxStale`.
+ * `seenPosition` is the newest log index and revision that the client had seen when it sent the read. It is
+ * undefined if the path has no `maxStale`.
  */
-type PreparedRequest = { readonly path: string; readonly seen: Position | undefined }
+type PreparedRequest = { readonly path: string; readonly seenPosition: LogPosition | undefined }
 
 export class ReadSession {
   readonly #now: () => number
-  #index = 0
-  #revision = 0
+  #seenIndex = 0
+  #seenRevision = 0
   /**
    * When the client last got a response without a log index and revision, as from a node of an older version.
    * The client cannot tell other nodes how new that response's state was. So it makes its reads linearizable
@@ -55,11 +55,17 @@ export class ReadSession {
    */
   prepare(path: string): PreparedRequest {
     const maxStaleMatch = path.endsWith('ms') ? maxStaleParameterPattern.exec(path) : null
-    if (maxStaleMatch === null) return { path, seen: undefined }
-    if (this.#now() - this.#sawUnknownPositionAt <= Math.max(Number(maxStaleMatch[1]), minFallbackMs))
-      return { path: path.slice(0, maxStaleMatch.index), seen: undefined }
-    const seen = { index: this.#index, revision: this.#revision }
-    return { path: `${path}&seenIndex=${seen.index}&seenRevision=${seen.revision}`, seen }
+    if (maxStaleMatch === null) return { path, seenPosition: undefined }
+    if (
+      this.#now() - this.#sawUnknownPositionAt <=
+      Math.max(Number(maxStaleMatch[1]), minLinearizableFallbackMs)
+    )
+      return { path: path.slice(0, maxStaleMatch.index), seenPosition: undefined }
+    const seenPosition = { index: this.#seenIndex, revision: this.#seenRevision }
+    return {
+      path: `${path}&seenIndex=${seenPosition.index}&seenRevision=${seenPosition.revision}`,
+      seenPosition,
+    }
   }
 
   /**
@@ -67,7 +73,7 @@ export class ReadSession {
    * `maxStale`.
    */
   record(
-    { seen }: PreparedRequest,
+    { seenPosition }: PreparedRequest,
     { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
   ): 'done' | 'resend' {
     if (status >= 500 || status === 429) return 'done'
@@ -75,22 +81,26 @@ export class ReadSession {
     const revision = Number(headers.get(fieldNames.revision) ?? Number.NaN)
     if (!Number.isSafeInteger(index) || !Number.isSafeInteger(revision)) {
       this.#sawUnknownPositionAt = this.#now()
-      return seen !== undefined && status === 400 ? 'resend' : 'done'
+      return seenPosition !== undefined && status === 400 ? 'resend' : 'done'
     }
-    if (seen !== undefined && status === 200 && (index < seen.index || revision < seen.revision)) {
+    if (
+      seenPosition !== undefined &&
+      status === 200 &&
+      (index < seenPosition.index || revision < seenPosition.revision)
+    ) {
       // The node's state is older than one that the client has seen, although a node in that situation does a
       // linearizable read. So the cluster was probably replaced by a new one, and the client forgets the old
       // index and revision.
       this.#sawUnknownPositionAt = this.#now()
-      this.#index = 0
-      this.#revision = 0
+      this.#seenIndex = 0
+      this.#seenRevision = 0
     }
-    this.#index = Math.max(this.#index, index)
+    this.#seenIndex = Math.max(this.#seenIndex, index)
     this.recordRevision(revision)
     return 'done'
   }
 
   recordRevision(revision: number): void {
-    this.#revision = Math.max(this.#revision, revision)
+    this.#seenRevision = Math.max(this.#seenRevision, revision)
   }
 }

@@ -7,7 +7,7 @@ import { headers as fieldNames, msgpackType } from '../../protocol/rest.ts'
 import { timeAgo } from '../../protocol/time-ago.ts'
 import type { Me } from '../../protocol/tokens.ts'
 import { unpack } from './codec.ts'
-import { type HttpResponse, unknownOutcome } from './retry-rules.ts'
+import { type HttpResponse, unknownOutcomeError } from './retry-rules.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
 
@@ -15,7 +15,7 @@ export type Fields = Readonly<Record<string, unknown>>
  * Custom parsers for single fields, by field name. Such a field is not parsed by its schema. If a parser
  * returns undefined, the field is left out.
  */
-type FieldReaders = Readonly<Record<string, (from: Fields, name: string) => unknown>>
+type FieldReaders = Readonly<Record<string, (source: Fields, name: string) => unknown>>
 
 type ParsedBody<S extends Schema, Readers extends FieldReaders> = Replaced<
   Static<S>,
@@ -26,8 +26,12 @@ type ParsedBody<S extends Schema, Readers extends FieldReaders> = Replaced<
  * Parses the body of a response by its route's schema. For an invalid body it throws `outcome-unknown` if the
  * request was a write, and otherwise `internal`.
  */
-export function readAs<S extends Schema>(response: HttpResponse, schema: S, write = false): Static<S> {
-  return read(response, write, (body) => readObject(schema, body, {}) as Static<S>)
+export function parseResponseAs<S extends Schema>(
+  response: HttpResponse,
+  schema: S,
+  isWrite = false,
+): Static<S> {
+  return parseResponse(response, isWrite, (body) => readObject(schema, body, {}) as Static<S>)
 }
 
 /**
@@ -37,33 +41,33 @@ export function readAs<S extends Schema>(response: HttpResponse, schema: S, writ
  */
 export function readBySchema<S extends Schema, Readers extends FieldReaders = Record<never, never>>(
   schema: S,
-  from: Fields,
+  source: Fields,
   readers?: Readers,
 ): ParsedBody<S, Readers> {
-  return readObject(schema, from, readers ?? {}) as ParsedBody<S, Readers>
+  return readObject(schema, source, readers ?? {}) as ParsedBody<S, Readers>
 }
 
-function readObject({ properties = {}, required }: Keywords, from: Fields, readers: FieldReaders): Fields {
-  const object: Record<string, unknown> = {}
+function readObject({ properties = {}, required }: Keywords, source: Fields, readers: FieldReaders): Fields {
+  const parsedFields: Record<string, unknown> = {}
   for (const name in properties) {
-    if ((from[name] === undefined || from[name] === null) && !required?.includes(name)) continue
+    if ((source[name] === undefined || source[name] === null) && !required?.includes(name)) continue
     const reader = readers[name]
-    const value = reader ? reader(from, name) : readField(properties[name] ?? {}, from, name, readers)
-    if (value !== undefined) object[name] = value
+    const value = reader ? reader(source, name) : readField(properties[name] ?? {}, source, name, readers)
+    if (value !== undefined) parsedFields[name] = value
   }
-  return object
+  return parsedFields
 }
 
-function readField(schema: Keywords, from: Fields, name: string, readers: FieldReaders): unknown {
+function readField(schema: Keywords, source: Fields, name: string, readers: FieldReaders): unknown {
   const { type, items } = schema
-  if (schema.enum !== undefined) return readEnumValue(from, name, schema.enum)
-  if (type === 'string') return string(from, name)
-  if (type === 'integer') return number(from, name)
-  if (type === 'number') return readAnyNumber(from, name)
-  if (type === 'boolean') return boolean(from, name)
-  if (items === undefined) return readObject(schema, fields(from[name]), readers)
-  if (items.type === 'string') return readStrings(from, name)
-  return list(from, name).map((row) => readObject(items, row, readers))
+  if (schema.enum !== undefined) return readEnumValue(source, name, schema.enum)
+  if (type === 'string') return readString(source, name)
+  if (type === 'integer') return readInteger(source, name)
+  if (type === 'number') return readAnyNumber(source, name)
+  if (type === 'boolean') return readBoolean(source, name)
+  if (items === undefined) return readObject(schema, requireFields(source[name]), readers)
+  if (items.type === 'string') return readStrings(source, name)
+  return readObjectList(source, name).map((row) => readObject(items, row, readers))
 }
 
 /**
@@ -74,47 +78,47 @@ export function clusterTimeOf({ time }: Pick<Me, 'time'>): number {
   return time === undefined ? Date.now() : Date.parse(time)
 }
 
-/** The cluster's time `ms` ago, in milliseconds since the epoch. */
-export function clusterTimeAgo(me: Pick<Me, 'time' | 'clockJump'>, ms: number): number {
+/** The cluster's time `agoMs` ago, in milliseconds since the epoch. */
+export function clusterTimeAgo(me: Pick<Me, 'time' | 'clockJump'>, agoMs: number): number {
   const clockJump = me.clockJump && { ...me.clockJump, at: Date.parse(me.clockJump.at) }
-  return timeAgo({ time: clusterTimeOf(me), clockJump }, ms)
+  return timeAgo({ time: clusterTimeOf(me), clockJump }, agoMs)
 }
 
-/** Reads any number, whereas `number` reads only integers. */
-function readAnyNumber(from: Fields, name: string): number {
-  const value = from[name]
+/** Reads any number, whereas `readInteger` reads only integers. */
+function readAnyNumber(source: Fields, name: string): number {
+  const value = source[name]
   if (typeof value !== 'number') throw new Error(`${name} must be a number`)
   return value
 }
 
 /** Reads a field if the response has it. Null counts as missing, because JSON has no `undefined`. */
-export function optional<Name extends string, T>(
-  from: Fields,
+export function readOptional<Name extends string, T>(
+  source: Fields,
   name: Name,
-  parse: (from: Fields, name: string) => T,
+  parse: (source: Fields, name: string) => T,
 ): { readonly [K in Name]?: T } {
-  if (from[name] === undefined || from[name] === null) return {}
+  if (source[name] === undefined || source[name] === null) return {}
   // The cast is needed because TypeScript types a computed property name as any string.
-  return { [name]: parse(from, name) } as { readonly [K in Name]?: T }
+  return { [name]: parse(source, name) } as { readonly [K in Name]?: T }
 }
 
 /**
  * Decodes a response's body, and passes its fields to `parse`. If either step fails, throws `outcome-unknown`
  * for a write, because the write may have taken effect, and `internal` for a read.
  */
-export function read<T>(response: HttpResponse, write: boolean, parse: (body: Fields) => T): T {
+export function parseResponse<T>(response: HttpResponse, isWrite: boolean, parse: (body: Fields) => T): T {
   try {
-    return parse(response.result ?? fields(bodyOf(response)))
+    return parse(response.result ?? requireFields(decodeBody(response)))
   } catch (cause) {
-    throw malformedBodyError(response, write, cause)
+    throw malformedBodyError(response, isWrite, cause)
   }
 }
 
-const utf8 = new TextDecoder()
+const utf8Decoder = new TextDecoder()
 
-function bodyOf(response: HttpResponse): unknown {
+function decodeBody(response: HttpResponse): unknown {
   if (isMessagePack(response)) return unpack(response.body)
-  const parsed: unknown = JSON.parse(utf8.decode(response.body))
+  const parsed: unknown = JSON.parse(utf8Decoder.decode(response.body))
   return parsed
 }
 
@@ -128,26 +132,26 @@ function isMessagePack({ headers }: HttpResponse): boolean {
  */
 export function unpackBatch(
   response: HttpResponse,
-  count: number,
-  onResponse: (reader: HttpResponse, at: number) => void,
+  operationCount: number,
+  onResponse: (operationResponse: HttpResponse, index: number) => void,
 ): void {
   if (response.status !== 200) {
-    for (let at = 0; at < count; at += 1) onResponse(response, at)
+    for (let index = 0; index < operationCount; index += 1) onResponse(response, index)
     return
   }
   const { headers, body, draining, endpoint } = response
-  const results = batchResults(response, count)
-  const statuses = results.map((result) => number(result, 'status'))
-  for (const [at, result] of results.entries()) {
-    onResponse({ status: statuses[at] ?? 0, headers, body, draining, endpoint, result }, at)
+  const results = readBatchResults(response, operationCount)
+  const statuses = results.map((result) => readInteger(result, 'status'))
+  for (const [index, result] of results.entries()) {
+    onResponse({ status: statuses[index] ?? 0, headers, body, draining, endpoint, result }, index)
   }
 }
 
-function batchResults(response: HttpResponse, count: number): readonly Fields[] {
-  return read(response, false, (body) => {
-    const results = list(body, 'results')
-    if (results.length === count) return results
-    throw new Error(`a batch of ${count} operations has ${results.length} results`)
+function readBatchResults(response: HttpResponse, operationCount: number): readonly Fields[] {
+  return parseResponse(response, false, (body) => {
+    const results = readObjectList(body, 'results')
+    if (results.length === operationCount) return results
+    throw new Error(`a batch of ${operationCount} operations has ${results.length} results`)
   })
 }
 
@@ -172,7 +176,7 @@ export function readStateRevision(response: HttpResponse): number {
   throw malformedBodyError(response, false, new Error(`it has no header ${fieldNames.revision}`))
 }
 
-export function fields(value: unknown): Fields {
+export function requireFields(value: unknown): Fields {
   if (!isFields(value)) throw new Error('an object was expected')
   return value
 }
@@ -181,49 +185,49 @@ function isFields(value: unknown): value is Fields {
   return typeof value === 'object' && value !== null
 }
 
-export function list(from: Fields, name: string): readonly Fields[] {
-  const value = from[name]
+export function readObjectList(source: Fields, name: string): readonly Fields[] {
+  const value = source[name]
   if (!Array.isArray(value)) throw new Error(`${name} must be a list`)
-  return value.map(fields)
+  return value.map(requireFields)
 }
 
-export function string(from: Fields, name: string): string {
-  const value = from[name]
+export function readString(source: Fields, name: string): string {
+  const value = source[name]
   if (typeof value !== 'string') throw new Error(`${name} must be a string`)
   return value
 }
 
-function readStrings(from: Fields, name: string): readonly string[] {
-  const value = from[name]
+function readStrings(source: Fields, name: string): readonly string[] {
+  const value = source[name]
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
   throw new Error(`${name} must be a list of strings`)
 }
 
-function readEnumValue(from: Fields, name: string, allowed: readonly string[]): string {
-  const value = allowed.find((item) => item === from[name])
-  if (value === undefined) throw new Error(`${name} must be one of ${allowed.join(', ')}`)
+function readEnumValue(source: Fields, name: string, allowedValues: readonly string[]): string {
+  const value = allowedValues.find((item) => item === source[name])
+  if (value === undefined) throw new Error(`${name} must be one of ${allowedValues.join(', ')}`)
   return value
 }
 
-export function number(from: Fields, name: string): number {
-  const fieldValue = from[name]
+export function readInteger(source: Fields, name: string): number {
+  const fieldValue = source[name]
   const value = typeof fieldValue === 'bigint' ? Number(fieldValue) : fieldValue
   if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw new Error(`${name} must be an integer`)
   return value
 }
 
-export function date(from: Fields, name: string): Date {
-  return new Date(string(from, name))
+export function readDate(source: Fields, name: string): Date {
+  return new Date(readString(source, name))
 }
 
-export function boolean(from: Fields, name: string): boolean {
-  const value = from[name]
+export function readBoolean(source: Fields, name: string): boolean {
+  const value = source[name]
   if (typeof value !== 'boolean') throw new Error(`${name} must be true or false`)
   return value
 }
 
-function malformedBodyError(response: HttpResponse, write: boolean, cause: unknown): TrivetError {
+function malformedBodyError(response: HttpResponse, isWrite: boolean, cause: unknown): TrivetError {
   const causeText = cause instanceof Error ? cause.message : String(cause)
   const message = `${response.endpoint} returned status ${response.status} with an invalid body: ${causeText}`
-  return write ? unknownOutcome(message, cause) : new TrivetError('internal', message, { cause })
+  return isWrite ? unknownOutcomeError(message, cause) : new TrivetError('internal', message, { cause })
 }

@@ -18,7 +18,7 @@ export type HttpResponse = {
    * For a streamed response, identifies the secret with which the stream was opened, without revealing that
    * secret. Streams that were opened with different secrets have different objects here.
    */
-  readonly caller?: object
+  readonly secretIdentity?: object
   /** Whether the node is about to stop. */
   readonly draining?: boolean | undefined
   /**
@@ -60,14 +60,14 @@ export type RetryDecision =
   | { readonly type: 'expired'; readonly error: TrivetError }
   /**
    * The request must not be retried.
-   * - `suspect`: the endpoint may be at fault, so the next call asks another endpoint first.
-   * - `settled`: this is the final outcome of the write, however often it was sent.
+   * - `mustPenaliseEndpoint`: the endpoint may be at fault, so the next call asks another endpoint first.
+   * - `isFinalOutcome`: the error is the outcome of the write, however often it was sent.
    */
   | {
       readonly type: 'failed'
       readonly error: unknown
-      readonly suspect: boolean
-      readonly settled: boolean
+      readonly mustPenaliseEndpoint: boolean
+      readonly isFinalOutcome: boolean
     }
 
 /** Classifies a complete response. */
@@ -76,8 +76,8 @@ export function classifyResponse(response: HttpResponse, effect: Effect): RetryD
   // In a batch, the read of a missing key has an error status. It is treated as a success, because its result
   // already says `found: false`, and creating an error object would be wasted work.
   if (effect === 'none' && response.result?.['found'] === false) return { type: 'done', response }
-  const problem = readProblem(response)
-  const error = problem ?? nonTrivetError(response)
+  const nodeError = readNodeError(response)
+  const error = nodeError ?? nonTrivetError(response)
   const clusterWide = error.code === 'overloaded' || error.code === 'storage-full'
   const retryDecision = {
     type: 'retry',
@@ -88,28 +88,28 @@ export function classifyResponse(response: HttpResponse, effect: Effect): RetryD
   } as const
   if (effect === 'none') {
     if (error.retryable) return retryDecision
-    return { type: 'failed', error, suspect: error.status >= 500, settled: false }
+    return { type: 'failed', error, mustPenaliseEndpoint: error.status >= 500, isFinalOutcome: false }
   }
-  if (isAmbiguous(response.status, problem)) {
-    const unknownOutcomeError = error.code === 'outcome-unknown' ? error : unknownOutcome(error.detail, error)
-    if (effect !== 'unguarded') return { ...retryDecision, error: unknownOutcomeError, ambiguous: true }
+  if (mayHaveReachedLog(response.status, nodeError)) {
+    const ambiguousError = error.code === 'outcome-unknown' ? error : unknownOutcomeError(error.detail, error)
+    if (effect !== 'unguarded') return { ...retryDecision, error: ambiguousError, ambiguous: true }
     return {
       type: 'failed',
-      error: unknownOutcomeError,
-      suspect: problem?.code !== 'outcome-unknown',
-      settled: false,
+      error: ambiguousError,
+      mustPenaliseEndpoint: nodeError?.code !== 'outcome-unknown',
+      isFinalOutcome: false,
     }
   }
   // The write can safely be retried, because a node sends these three statuses only if the write has changed
   // nothing. Other statuses do not guarantee that.
-  if (problem !== undefined && [503, 429, 507].includes(problem.status)) return retryDecision
+  if (nodeError !== undefined && [503, 429, 507].includes(nodeError.status)) return retryDecision
   if (effect === 'once' && error.code === 'session-expired') return { type: 'expired', error }
   // Decides whether this refusal also covers the write's earlier attempts. Statuses 409 and 412 do, because
   // the node decides them when it applies the write, and gives every retry the same outcome. Other refusals
   // may happen before the write reaches the log, so an earlier attempt may still have succeeded.
   const isFinalOutcome =
-    problem !== undefined && ([409, 412].includes(problem.status) || isReplayed(response))
-  return { type: 'failed', error, suspect: false, settled: isFinalOutcome }
+    nodeError !== undefined && ([409, 412].includes(nodeError.status) || isReplayed(response))
+  return { type: 'failed', error, mustPenaliseEndpoint: false, isFinalOutcome }
 }
 
 /**
@@ -122,33 +122,37 @@ function isReplayed({ headers, result }: HttpResponse): boolean {
 /**
  * Whether the write may have reached the Raft log despite this error response, and so may still take effect.
  */
-function isAmbiguous(status: number, problem: TrivetError | undefined): boolean {
-  if (problem === undefined) return status >= 500 || status === 408
-  return problem.status === 500 || problem.code === 'outcome-unknown'
+function mayHaveReachedLog(status: number, nodeError: TrivetError | undefined): boolean {
+  if (nodeError === undefined) return status >= 500 || status === 408
+  return nodeError.status === 500 || nodeError.code === 'outcome-unknown'
 }
 
 /** Classifies a `fetch` that rejected without being aborted. */
 export function classifyFailure(cause: unknown, effect: Effect, endpoint: string): RetryDecision {
   if (cause instanceof UnknownCodingError) return classifyUndecodable(cause, effect, endpoint)
-  if (isProgrammingError(cause)) return { type: 'failed', error: cause, suspect: false, settled: false }
-  const reason = reasonOf(cause)
-  const code = certificateCode(cause)
-  if (code !== undefined) {
-    const advice = unknownIssuerCodes.has(code)
+  if (isProgrammingError(cause))
+    return { type: 'failed', error: cause, mustPenaliseEndpoint: false, isFinalOutcome: false }
+  const reason = rootCauseMessageOf(cause)
+  const certificateErrorCode = certificateErrorCodeOf(cause)
+  if (certificateErrorCode !== undefined) {
+    const advice = unknownIssuerCodes.has(certificateErrorCode)
       ? '; pass its CA with --ca or TRIVET_CA, or with ca in the SDK'
       : ''
     const message = `The certificate of ${endpoint} is not trusted: ${reason}${advice}`
     const error = new TrivetError('invalid-request', message, { field: 'endpoints', cause })
-    return { ...retryAsUnapplied(error), permanent: true }
+    return { ...retryOfUnappliedRequest(error), permanent: true }
   }
-  const hint = corsHint(endpoint)
+  const corsAdvice = corsAdviceFor(endpoint)
   if (effect === 'none' || wasNeverSent(cause)) {
-    return retryAsUnapplied(
-      new TrivetError('deadline-exceeded', `${endpoint} is unreachable: ${reason}${hint}`, { cause }),
+    return retryOfUnappliedRequest(
+      new TrivetError('deadline-exceeded', `${endpoint} is unreachable: ${reason}${corsAdvice}`, { cause }),
     )
   }
   return classifyLostResponse(
-    unknownOutcome(`The connection to ${endpoint} was lost before the response: ${reason}${hint}`, cause),
+    unknownOutcomeError(
+      `The connection to ${endpoint} was lost before the response: ${reason}${corsAdvice}`,
+      cause,
+    ),
     effect,
   )
 }
@@ -157,8 +161,8 @@ function classifyUndecodable(cause: UnknownCodingError, effect: Effect, endpoint
   const message = `${endpoint} sent a response with Content-Encoding ${cause.message}, which the SDK cannot decode; make the proxy in front of it respect Accept-Encoding`
   const decision =
     effect === 'none'
-      ? retryAsUnapplied(new TrivetError('invalid-request', message, { field: 'endpoints', cause }))
-      : classifyLostResponse(unknownOutcome(message, cause), effect)
+      ? retryOfUnappliedRequest(new TrivetError('invalid-request', message, { field: 'endpoints', cause }))
+      : classifyLostResponse(unknownOutcomeError(message, cause), effect)
   return decision.type === 'retry' ? { ...decision, permanent: true } : decision
 }
 
@@ -166,7 +170,7 @@ function classifyUndecodable(cause: UnknownCodingError, effect: Effect, endpoint
  * Returns advice about CORS to append to the message of a network failure, or '' if CORS cannot be the cause.
  * A browser reports a request that CORS has blocked exactly like a network failure.
  */
-function corsHint(endpoint: string): string {
+function corsAdviceFor(endpoint: string): string {
   const { origin } = globalThis as { origin?: string }
   if (!isBrowser || origin === new URL(endpoint).origin) return ''
   return `; if the node is running, CORS is the likely cause: add ${origin} to http.cors.origins, or pass it to trivet dev --cors`
@@ -175,38 +179,41 @@ function corsHint(endpoint: string): string {
 /** Classifies a request that was given up because its time was over. */
 export function classifyTimeout(effect: Effect, endpoint: string, waitedMs: number): RetryDecision {
   const message = `${endpoint} did not respond within ${Math.round(waitedMs)} ms`
-  if (effect === 'none') return retryAsUnapplied(new TrivetError('deadline-exceeded', message))
-  return classifyLostResponse(unknownOutcome(message), effect)
+  if (effect === 'none') return retryOfUnappliedRequest(new TrivetError('deadline-exceeded', message))
+  return classifyLostResponse(unknownOutcomeError(message), effect)
 }
 
-function retryAsUnapplied(error: TrivetError): Extract<RetryDecision, { type: 'retry' }> {
+function retryOfUnappliedRequest(error: TrivetError): Extract<RetryDecision, { type: 'retry' }> {
   return { type: 'retry', error, pauseMs: 0, clusterWide: false, ambiguous: false }
 }
 
 /** Classifies a write that was sent and got no response. */
 function classifyLostResponse(error: TrivetError, effect: Exclude<Effect, 'none'>): RetryDecision {
   if (effect !== 'unguarded') return { type: 'retry', error, pauseMs: 0, clusterWide: false, ambiguous: true }
-  return { type: 'failed', error, suspect: true, settled: false }
+  return { type: 'failed', error, mustPenaliseEndpoint: true, isFinalOutcome: false }
 }
 
 /** The error for a write that may or may not take effect. */
-export function unknownOutcome(why: string, cause?: unknown): TrivetError {
-  return new TrivetError('outcome-unknown', `The write may or may not take effect: ${why}`, { cause })
+export function unknownOutcomeError(reasonText: string, cause?: unknown): TrivetError {
+  return new TrivetError('outcome-unknown', `The write may or may not take effect: ${reasonText}`, { cause })
 }
 
 /** Reads the error that a node has sent. Undefined if the response is not from a Trivet node. */
-function readProblem(response: HttpResponse): TrivetError | undefined {
-  const problem = response.result ?? parseObject(response) ?? {}
+function readNodeError(response: HttpResponse): TrivetError | undefined {
+  const problem = response.result ?? parseJsonErrorBody(response) ?? {}
   // The response to a HEAD has no body, only the code in a header.
   const code = problem['code'] ?? response.headers.get(fieldNames.error)
   if (typeof code !== 'string' || !isErrorCode(code)) return undefined
-  const error = problemError({ ...problem, code }, response.endpoint)
+  const error = errorFromProblemDocument({ ...problem, code }, response.endpoint)
   nodeRevisionByError.set(error, Number(response.headers.get(fieldNames.revision) ?? Number.NaN))
   return error
 }
 
 /** The error that the fields of a problem document describe; `internal` for an unknown code. */
-export function problemError(problem: Readonly<Record<string, unknown>>, endpoint: string): TrivetError {
+export function errorFromProblemDocument(
+  problem: Readonly<Record<string, unknown>>,
+  endpoint: string,
+): TrivetError {
   const stringField = (name: string): string | undefined => {
     const value = problem[name]
     return typeof value === 'string' ? value : undefined
@@ -230,7 +237,7 @@ export function problemError(problem: Readonly<Record<string, unknown>>, endpoin
   )
 }
 
-function parseObject(response: HttpResponse): Readonly<Record<string, unknown>> | undefined {
+function parseJsonErrorBody(response: HttpResponse): Readonly<Record<string, unknown>> | undefined {
   // Errors are JSON even when the request asked for MessagePack.
   if (!/^application\/(problem\+)?json\b/i.test(response.headers.get('Content-Type') ?? '')) return undefined
   try {
@@ -320,12 +327,12 @@ const invalidCertificateCodes: ReadonlySet<string> = new Set([
  * The code of a refused certificate; undefined for other errors. A certificate is refused before any byte of
  * the request is sent.
  */
-function certificateCode(error: unknown, depth = 0): string | undefined {
+function certificateErrorCodeOf(error: unknown, depth = 0): string | undefined {
   if (typeof error !== 'object' || error === null || depth > 4) return undefined
   const { code, cause } = error as { code?: unknown; cause?: unknown }
   if (typeof code === 'string' && (unknownIssuerCodes.has(code) || invalidCertificateCodes.has(code)))
     return code
-  return certificateCode(cause, depth + 1)
+  return certificateErrorCodeOf(cause, depth + 1)
 }
 
 /**
@@ -341,17 +348,17 @@ function wasNeverSent(error: unknown, depth = 0): boolean {
     cause?: unknown
   }
   if (Array.isArray(errors) && errors.length > 0)
-    return errors.every((inner) => wasNeverSent(inner, depth + 1))
+    return errors.every((innerError) => wasNeverSent(innerError, depth + 1))
   if (typeof code === 'string') return connectErrorCodes.has(code) || syscall === 'connect'
   return wasNeverSent(cause, depth + 1)
 }
 
 /** The message that explains an error best, among the error and its causes. */
-function reasonOf(error: unknown): string {
+function rootCauseMessageOf(error: unknown): string {
   if (!isInstance(error, 'Error')) return String(error)
   if ('errors' in error && Array.isArray(error.errors) && error.errors.length > 0)
-    return reasonOf(error.errors[0])
-  if (error.cause !== undefined) return reasonOf(error.cause)
+    return rootCauseMessageOf(error.errors[0])
+  if (error.cause !== undefined) return rootCauseMessageOf(error.cause)
   const code = 'code' in error ? error.code : undefined
   return (typeof code === 'string' ? explanationsByCode[code] : undefined) ?? error.message
 }

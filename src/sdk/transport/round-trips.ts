@@ -7,21 +7,21 @@
 /** The most milliseconds to reserve for the round trip to an endpoint that has not been measured. */
 const maxDefaultReserveMs = 2000
 /** The largest margin that is added to a measurement for jitter and late timers, in milliseconds. */
-const maxSlackMs = 250
+const maxJitterMarginMs = 250
 /**
  * How many network round trips to allow for one request. A node closes the connection after a 503, so the
  * next request may need three: for TCP, TLS and HTTP.
  */
 const roundTripsPerRequest = 3
 
-type Measurement = { readonly lastMs: number; readonly lowestMs: number; readonly at: number }
+type RoundTripMeasurement = { readonly lastMs: number; readonly lowestMs: number; readonly at: number }
 
 /** The measured round trips of one client to its endpoints. All times are values of `performance.now()`. */
-export class RoundTrips {
+export class RoundTripEstimator {
   /** The milliseconds to reserve for the round trip to an endpoint that has not responded during the call. */
   readonly defaultMs: number
   readonly #timeoutMs: number
-  readonly #measurements = new Map<string, Measurement>()
+  readonly #measurements = new Map<string, RoundTripMeasurement>()
 
   /** `timeoutMs` is the timeout of a call. */
   constructor(timeoutMs: number) {
@@ -52,16 +52,16 @@ export class RoundTrips {
   reserveMs(endpoint: string, deadline: number): number {
     const measurement = this.#measurements.get(endpoint)
     if (measurement === undefined) return this.defaultMs
-    const slackMs = Math.min(maxSlackMs, this.#timeoutMs / 10)
+    const jitterMarginMs = Math.min(maxJitterMarginMs, this.#timeoutMs / 10)
     // A measured round trip can shorten the reserved time only if it was measured during this call. An older
     // measurement may be out of date, because the network route may have changed.
     const wasMeasuredInThisCall = measurement.at > deadline - this.#timeoutMs
     const expectedMs = wasMeasuredInThisCall
-      ? roundTripsPerRequest * measurement.lastMs + slackMs
+      ? roundTripsPerRequest * measurement.lastMs + jitterMarginMs
       : this.defaultMs
     // The reserved time exceeds the default only if even the fastest round trip to this endpoint needs more.
     // A single slow response proves nothing about the network, because it may have waited for an election.
-    const minReserveMs = Math.min(measurement.lowestMs + slackMs, this.#timeoutMs / 2)
+    const minReserveMs = Math.min(measurement.lowestMs + jitterMarginMs, this.#timeoutMs / 2)
     return Math.max(minReserveMs, Math.min(expectedMs, this.defaultMs))
   }
 

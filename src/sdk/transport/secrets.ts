@@ -20,11 +20,11 @@ export type TokenFunction = () => string | ExpiringSecret | Promise<string | Exp
  * `renewAt` is when to ask for a new secret in the background, and `usableUntil` is when calls stop using
  * this secret. Both are values of `performance.now()`.
  */
-type CachedSecret = { readonly secret: string; renewAt: number; readonly until: number }
+type CachedSecret = { readonly secret: string; renewAt: number; readonly usableUntil: number }
 
 type PendingTokenCalls = {
   renewal?: { readonly secret: Promise<string>; readonly until: number }
-  first?: Promise<void>
+  firstResult?: Promise<void>
 }
 
 /**
@@ -33,7 +33,7 @@ type PendingTokenCalls = {
  */
 const firstResultWaitMs = 1000
 
-export class Secrets {
+export class SecretSource {
   readonly #tokenFunction: TokenFunction
   readonly #timeoutMs: number
   /**
@@ -49,10 +49,10 @@ export class Secrets {
   readonly #pendingCalls: () => PendingTokenCalls
 
   constructor(
-    source: TokenFunction,
+    tokenFunction: TokenFunction,
     { isShared, timeoutMs }: { isShared: true | undefined; timeoutMs: number },
   ) {
-    this.#tokenFunction = source
+    this.#tokenFunction = tokenFunction
     this.#isSecretShared = isShared
     this.#timeoutMs = timeoutMs
     const sharedPendingCalls: PendingTokenCalls = {}
@@ -64,10 +64,10 @@ export class Secrets {
     if (this.#isSecretShared === false) return this.#callTokenFunction()
     const cachedSecret = this.#cachedSecret
     const now = performance.now()
-    if (cachedSecret === undefined || now >= cachedSecret.until)
+    if (cachedSecret === undefined || now >= cachedSecret.usableUntil)
       return this.#isSecretShared ? this.#renew(now) : this.#getFirstSecret()
     if (now >= cachedSecret.renewAt) {
-      cachedSecret.renewAt = now + (cachedSecret.until - now) / 4
+      cachedSecret.renewAt = now + (cachedSecret.usableUntil - now) / 4
       // Renews the secret in the background, and ignores a failure, because the cached secret is still valid.
       // If the failures last until that secret expires, the callers get the error.
       this.#renew(now).catch(() => undefined)
@@ -86,10 +86,10 @@ export class Secrets {
 
   #getFirstSecret(): string | Promise<string> {
     const pendingCalls = this.#pendingCalls()
-    if (pendingCalls.first !== undefined) return pendingCalls.first.then(() => this.current())
+    if (pendingCalls.firstResult !== undefined) return pendingCalls.firstResult.then(() => this.current())
     const secret = this.#callTokenFunction()
     if (!(secret instanceof Promise)) return secret
-    pendingCalls.first = new Promise<void>((resolve) => {
+    pendingCalls.firstResult = new Promise<void>((resolve) => {
       const endWait = () => {
         clearTimeout(timer)
         this.#isSecretShared ??= false
@@ -122,7 +122,7 @@ export class Secrets {
     // library.
     const isPromise = typeof result === 'object' && result !== null && 'then' in result
     return isPromise
-      ? Promise.resolve(result).then((found) => this.#recordResult(found))
+      ? Promise.resolve(result).then((resolvedResult) => this.#recordResult(resolvedResult))
       : this.#recordResult(result)
   }
 
@@ -138,7 +138,7 @@ export class Secrets {
     // The client renews the secret at 60% of its TTL, because a repeated login gets the same secret during
     // the first half of the TTL. New calls stop using the secret at 90%, so that calls in flight can finish.
     this.#cachedSecret =
-      ttlMs > 0 ? { secret, renewAt: now + ttlMs * 0.6, until: now + ttlMs * 0.9 } : undefined
+      ttlMs > 0 ? { secret, renewAt: now + ttlMs * 0.6, usableUntil: now + ttlMs * 0.9 } : undefined
     return secret
   }
 }

@@ -5,20 +5,20 @@ import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
 import { anySignal } from '../runtime.ts'
 import { checkDecodedByFetch } from './content-coding.ts'
-import { type Endpoints, urlAt } from './endpoints.ts'
+import { buildUrl, type Endpoints } from './endpoints.ts'
 import {
   cancellationOf,
   clientHeaders,
+  createFetchExchange,
   type Exchange,
   type ExchangeRequest,
-  exchangeBy,
   type Fetch,
   fetchDefaults,
 } from './exchange.ts'
 import { dropIdleConnections, trackConnections } from './idle-connections.ts'
 import type { ReadSession } from './read-session.ts'
 import type { HttpResponse } from './retry-rules.ts'
-import type { RoundTrips } from './round-trips.ts'
+import type { RoundTripEstimator } from './round-trips.ts'
 import type { HttpRequest, SendOptions } from './shared-request.ts'
 
 /** How long a probe waits for a node's response. */
@@ -36,7 +36,7 @@ export type Transport = {
 export class Sender {
   readonly #endpoints: Endpoints
   readonly #readSession: ReadSession
-  readonly #roundTrips: RoundTrips
+  readonly #roundTrips: RoundTripEstimator
   readonly #fetch: Fetch
   readonly #exchange: Exchange
   readonly dropIdle: (endpoint: string) => void
@@ -51,14 +51,14 @@ export class Sender {
   constructor(
     { fetch, exchange, dropIdle }: Transport,
     endpoints: Endpoints,
-    reads: ReadSession,
-    roundTrips: RoundTrips,
+    readSession: ReadSession,
+    roundTrips: RoundTripEstimator,
   ) {
     this.#endpoints = endpoints
-    this.#readSession = reads
+    this.#readSession = readSession
     this.#roundTrips = roundTrips
     this.#fetch = fetch
-    this.#exchange = exchange ?? exchangeBy(fetch)
+    this.#exchange = exchange ?? createFetchExchange(fetch)
     this.dropIdle = dropIdle ?? dropIdleConnections
     trackConnections()
   }
@@ -73,7 +73,7 @@ export class Sender {
   }
 
   /** Sends one HTTP request, and resolves with the response. */
-  async post(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
+  async send(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
     const { span, onHeaders } = options
     const { secret } = options.credential
     const headers: Record<string, string> = Object.assign({}, clientHeaders, request.headers)
@@ -87,21 +87,21 @@ export class Sender {
     if (options.aborted) throw options.signal.reason
     options.onSent()
     const preparedRequest = this.#readSession.prepare(request.path)
-    const url = urlAt(endpoint, preparedRequest.path)
+    const url = buildUrl(endpoint, preparedRequest.path)
     const { method, body } = request
     const exchangeRequest = { method, headers, body, cancellation: options, onHeaders }
-    const exchange = () =>
+    const runExchange = () =>
       request.streams === true
         ? this.#openStream(url, exchangeRequest, options.credential)
         : this.#exchange(url, exchangeRequest)
-    const response = await (span === undefined ? exchange() : span.exchange(exchange))
+    const response = await (span === undefined ? runExchange() : span.exchange(runExchange))
     this.#roundTrips.record(endpoint, { sentAt, allowedMs })
-    this.#afterExchange(endpoint)
+    this.#dropIdleIfClosed(endpoint)
     if (this.#readSession.record(preparedRequest, response) === 'resend')
-      return this.post(endpoint, request, options)
-    const leader = response.headers.get(fieldNames.leader)
-    this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leader)
-    if (leader !== null) this.#findLeader(leader)
+      return this.send(endpoint, request, options)
+    const leaderId = response.headers.get(fieldNames.leader)
+    this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leaderId)
+    if (leaderId !== null) this.#findLeader(leaderId)
     return { draining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
   }
 
@@ -109,7 +109,7 @@ export class Sender {
   async #openStream(
     url: string,
     request: ExchangeRequest,
-    caller: object,
+    secretIdentity: object,
   ): Promise<Omit<HttpResponse, 'endpoint'>> {
     const {
       method,
@@ -124,11 +124,17 @@ export class Sender {
     checkDecodedByFetch(response.headers)
     const { ok, status, body: stream } = response
     if (ok && stream !== null)
-      return { status, headers: response.headers, body: new Uint8Array(0), stream, caller }
+      return {
+        status,
+        headers: response.headers,
+        body: new Uint8Array(0),
+        stream,
+        secretIdentity: secretIdentity,
+      }
     return { status, headers: response.headers, body: new Uint8Array(await response.arrayBuffer()) }
   }
 
-  #afterExchange(endpoint: string): void {
+  #dropIdleIfClosed(endpoint: string): void {
     if (this.#closeAborter.signal.aborted) this.dropIdle(endpoint)
   }
 
@@ -136,9 +142,9 @@ export class Sender {
    * Looks for the leader's address, by sending a health check to each address whose node id is still unknown.
    * The checks run in the background.
    */
-  #findLeader(leader: string): void {
-    if (this.#soughtLeaderId !== leader) {
-      this.#soughtLeaderId = leader
+  #findLeader(leaderId: string): void {
+    if (this.#soughtLeaderId !== leaderId) {
+      this.#soughtLeaderId = leaderId
       this.#probedAddresses.clear()
     }
     for (const address of this.#endpoints.unidentifiedAddresses) {
@@ -160,14 +166,14 @@ export class Sender {
         cancellation: cancellationOf(signal),
         onHeaders: () => {},
       }
-      const { status, headers } = await this.#exchange(urlAt(address, path), request)
+      const { status, headers } = await this.#exchange(buildUrl(address, path), request)
       this.#endpoints.recordNode(address, headers.get(fieldNames.node), headers.get(fieldNames.leader))
       return status >= 200 && status < 300
     } catch {
       // No error is reported here, because a real request to this address will report it.
       return false
     } finally {
-      this.#afterExchange(address)
+      this.#dropIdleIfClosed(address)
     }
   }
 }

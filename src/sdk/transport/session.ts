@@ -24,55 +24,55 @@ export interface WriteId {
    * Returns the name and value of the HTTP header that carries this id. Call it again for each attempt,
    * because a session's header also acknowledges the writes that have ended by then.
    */
-  header(): readonly [name: string, value: string]
+  header(): readonly [name: string, headerValue: string]
   /**
    * The write's session and sequence number, which a batch needs. Undefined if the write has an idempotency
    * key instead.
    */
-  readonly numbered: SessionSlot | undefined
+  readonly sequenceNumber: SessionSequenceNumber | undefined
   /** Must be called when the write has a response or is given up. The server may then forget its outcome. */
   end(): void
   /** Must be called when the server no longer knows the session. Later writes get a new session. */
   expired(): void
 }
 
-interface SessionSlot {
+interface SessionSequenceNumber {
   readonly session: string
   readonly seq: number
   /** The header of a batch with several writes of the session. Each write has its own `seq` in the body. */
-  sharedHeader(): readonly [name: string, value: string]
+  sharedHeader(): readonly [name: string, headerValue: string]
 }
 
 /** A source of write ids. */
-export interface WriteIds {
+export interface WriteIdSource {
   /**
-   * Returns an id without waiting, or undefined if the write must wait. `time` is a value of
+   * Returns an id without waiting, or undefined if the write must wait. `now` is a value of
    * `performance.now()`.
    */
-  tryTake(time: number): WriteId | undefined
+  tryTake(now: number): WriteId | undefined
   /**
    * Like `tryTake`, for a write that joins the batch of an earlier write of its key. It takes a free id even
    * if other writes are waiting for one.
    */
-  tryTakeForBatch?(time: number): WriteId | undefined
-  take(wait: Wait): Promise<WriteId>
+  tryTakeForBatch?(now: number): WriteId | undefined
+  take(waitLimits: WaitLimits): Promise<WriteId>
 }
 
 /** The limits of a wait. `deadline` is a value of `performance.now()`. */
-export type Wait = { readonly deadline: number; readonly signal?: AbortSignal | undefined }
+export type WaitLimits = { readonly deadline: number; readonly signal?: AbortSignal | undefined }
 
 /**
  * Gives each write a random idempotency key, instead of a number in a session. This suits clients with few
  * writes, because a session costs a round trip, and the server keeps it in memory for ten minutes.
  */
-export class KeyPerWrite implements WriteIds {
+export class IdempotencyKeyPerWrite implements WriteIdSource {
   async take(): Promise<WriteId> {
     return this.tryTake()
   }
 
   tryTake(): WriteId {
-    const bytes = crypto.getRandomValues(new Uint8Array(16))
-    return keyedWriteId(Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(''))
+    const randomBytes = crypto.getRandomValues(new Uint8Array(16))
+    return keyedWriteId(Array.from(randomBytes, (byte) => byte.toString(16).padStart(2, '0')).join(''))
   }
 }
 
@@ -80,17 +80,17 @@ export class KeyPerWrite implements WriteIds {
 export function keyedWriteId(key: string): WriteId {
   // The server accepts the header as a quoted string, and removes the quotes. So a key that itself begins
   // with a quote must be sent in quotes, or it would lose its own.
-  const value = key.startsWith('"') ? JSON.stringify(key) : key
+  const headerValue = key.startsWith('"') ? JSON.stringify(key) : key
   return {
-    header: () => [fieldNames.idempotencyKey, value],
-    numbered: undefined,
+    header: () => [fieldNames.idempotencyKey, headerValue],
+    sequenceNumber: undefined,
     end: () => {},
     expired: () => {},
   }
 }
 
 /** Uses one session for all writes. For clients with many writes. */
-export class WriteSession implements WriteIds {
+export class WriteSession implements WriteIdSource {
   readonly #openSession: () => Promise<string>
   #currentSession: ServerSession | undefined
   readonly #onExpired = (session: ServerSession): void => {
@@ -106,46 +106,46 @@ export class WriteSession implements WriteIds {
    * Returns the id for a write, if one is available at once. Returns undefined if the session is not open or
    * is full, or if earlier writes are waiting for an id.
    */
-  tryTake(time: number): WriteId | undefined {
-    const session = this.#usableSession(time)
-    const seq = session.isWaitedFor ? undefined : session.next(time)
-    return seq === undefined ? undefined : this.#writeId(session, seq)
+  tryTake(now: number): WriteId | undefined {
+    const session = this.#currentOrNewSession(now)
+    const seq = session.isWaitedFor ? undefined : session.next(now)
+    return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
-  tryTakeForBatch(time: number): WriteId | undefined {
-    const session = this.#usableSession(time)
-    const seq = session.next(time)
-    return seq === undefined ? undefined : this.#writeId(session, seq)
+  tryTakeForBatch(now: number): WriteId | undefined {
+    const session = this.#currentOrNewSession(now)
+    const seq = session.next(now)
+    return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
   /**
    * Waits for an id for one write. Rejects with the error from opening a session, with the signal's reason,
    * or with `deadline-exceeded`. The write was then not sent.
    */
-  async take(wait: Wait): Promise<WriteId> {
+  async take(waitLimits: WaitLimits): Promise<WriteId> {
     let lastOpenError: TrivetError | undefined
     for (;;) {
-      const time = performance.now()
-      const session = this.#usableSession(time)
-      const seq = session.next(time)
-      if (seq !== undefined) return this.#writeId(session, seq)
-      const reason = await session.wait(wait)
-      if (reason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
-      if (reason === 'retry') continue
+      const now = performance.now()
+      const session = this.#currentOrNewSession(now)
+      const seq = session.next(now)
+      if (seq !== undefined) return this.#createWriteId(session, seq)
+      const wakeReason = await session.wait(waitLimits)
+      if (wakeReason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
+      if (wakeReason === 'retry') continue
       // Opening the session has failed. After a temporary error this write tries again, because another write
       // may have started that attempt, and this write may have more time left.
-      if (!(reason.error instanceof TrivetError) || !reason.error.retryable) throw reason.error
-      lastOpenError = reason.error
+      if (!(wakeReason.error instanceof TrivetError) || !wakeReason.error.retryable) throw wakeReason.error
+      lastOpenError = wakeReason.error
     }
   }
 
-  #writeId(session: ServerSession, seq: number): WriteId {
+  #createWriteId(session: ServerSession, seq: number): WriteId {
     return new SessionWriteId(session, seq, this.#onExpired)
   }
 
-  #usableSession(time: number): ServerSession {
+  #currentOrNewSession(now: number): ServerSession {
     const currentSession = this.#currentSession
-    if (currentSession !== undefined && !currentSession.isStale(time)) return currentSession
+    if (currentSession !== undefined && !currentSession.isStale(now)) return currentSession
     const session = new ServerSession()
     this.#currentSession = session
     this.#openSession().then(
@@ -164,7 +164,7 @@ export class WriteSession implements WriteIds {
  * request. A cancelled request never frees its sequence numbers, so that wait might never end. If the session
  * has no free number, the write therefore opens a new session.
  */
-export class IsolatedWriteSession implements WriteIds {
+export class IsolatedWriteSession implements WriteIdSource {
   readonly #openSession: () => Promise<void>
   #currentSession: ServerSession | undefined
   readonly #onExpired = (session: ServerSession): void => {
@@ -179,14 +179,14 @@ export class IsolatedWriteSession implements WriteIds {
     })
   }
 
-  tryTake(time: number): WriteId | undefined {
+  tryTake(now: number): WriteId | undefined {
     const session = this.#currentSession
-    if (session === undefined || session.isStale(time)) return undefined
-    const seq = session.next(time)
+    if (session === undefined || session.isStale(now)) return undefined
+    const seq = session.next(now)
     return seq === undefined ? undefined : new SessionWriteId(session, seq, this.#onExpired)
   }
 
-  async take({ deadline, signal }: Wait): Promise<WriteId> {
+  async take({ deadline, signal }: WaitLimits): Promise<WriteId> {
     while (performance.now() < deadline) {
       const writeId = this.tryTake(performance.now())
       if (writeId !== undefined) return writeId
@@ -197,18 +197,18 @@ export class IsolatedWriteSession implements WriteIds {
 }
 
 /** A write's number in a session. */
-class SessionWriteId implements WriteId, SessionSlot {
+class SessionWriteId implements WriteId, SessionSequenceNumber {
   readonly #session: ServerSession
   readonly #onExpired: (session: ServerSession) => void
   readonly seq: number
 
-  constructor(session: ServerSession, seq: number, expired: (session: ServerSession) => void) {
+  constructor(session: ServerSession, seq: number, onExpired: (session: ServerSession) => void) {
     this.#session = session
-    this.#onExpired = expired
+    this.#onExpired = onExpired
     this.seq = seq
   }
 
-  get numbered(): SessionSlot {
+  get sequenceNumber(): SessionSequenceNumber {
     return this
   }
 
@@ -216,11 +216,11 @@ class SessionWriteId implements WriteId, SessionSlot {
     return this.#session.id
   }
 
-  header(): readonly [name: string, value: string] {
+  header(): readonly [name: string, headerValue: string] {
     return [fieldNames.session, this.#session.header(this.seq)]
   }
 
-  sharedHeader(): readonly [name: string, value: string] {
+  sharedHeader(): readonly [name: string, headerValue: string] {
     return [fieldNames.session, this.#session.sharedHeader()]
   }
 
@@ -258,7 +258,7 @@ class ServerSession {
    */
   readonly #openWriteFlags = new Uint8Array(maxOpenWrites)
   /** The writes that wait until the session is open, or has a free number. */
-  readonly #waitingWrites = new Set<(reason: WakeReason) => void>()
+  readonly #waitingWrites = new Set<(wakeReason: WakeReason) => void>()
 
   isStale(now: number): boolean {
     return this.#id !== undefined && this.#ackedSeq === this.#lastSeq && now - this.#lastUsedAt > maxIdleMs
@@ -266,7 +266,7 @@ class ServerSession {
 
   /** Takes the next sequence number. Returns undefined while the session is not open, or is full. */
   next(now: number): number | undefined {
-    if (this.#id === undefined || this.#freeSlots <= 0) return undefined
+    if (this.#id === undefined || this.#freeSequenceNumbers <= 0) return undefined
     this.#lastSeq += 1
     this.#openWriteFlags[this.#lastSeq % maxOpenWrites] = 1
     this.#lastUsedAt = now
@@ -307,40 +307,40 @@ class ServerSession {
   }
 
   failed(error: unknown): void {
-    for (const wake of [...this.#waitingWrites]) wake({ error })
+    for (const wakeWrite of [...this.#waitingWrites]) wakeWrite({ error })
   }
 
   /**
    * Waits until a number may be free, the deadline has passed, or the session has failed to open. Rejects
    * with the signal's reason.
    */
-  wait({ deadline, signal }: Wait): Promise<WakeReason> {
+  wait({ deadline, signal }: WaitLimits): Promise<WakeReason> {
     signal?.throwIfAborted()
     return new Promise((resolve, reject) => {
-      const settle = (how: () => void): void => {
+      const settle = (settlePromise: () => void): void => {
         clearTimeout(timer)
         signal?.removeEventListener('abort', onAbort)
-        this.#waitingWrites.delete(wake)
-        how()
+        this.#waitingWrites.delete(wakeWrite)
+        settlePromise()
       }
-      const wake = (reason: WakeReason): void => settle(() => resolve(reason))
+      const wakeWrite = (wakeReason: WakeReason): void => settle(() => resolve(wakeReason))
       const onAbort = (): void => settle(() => reject(signal?.reason))
-      const timer = setTimeout(() => wake('timeout'), Math.max(0, deadline - performance.now()))
+      const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
       signal?.addEventListener('abort', onAbort, { once: true })
-      this.#waitingWrites.add(wake)
+      this.#waitingWrites.add(wakeWrite)
     })
   }
 
   #wakeWaitingWrites(): void {
-    let freeSlots = this.#id === undefined ? 0 : this.#freeSlots
-    for (const wake of this.#waitingWrites) {
-      if (freeSlots <= 0) return
-      freeSlots -= 1
-      wake('retry')
+    let freeSequenceNumbers = this.#id === undefined ? 0 : this.#freeSequenceNumbers
+    for (const wakeWrite of this.#waitingWrites) {
+      if (freeSequenceNumbers <= 0) return
+      freeSequenceNumbers -= 1
+      wakeWrite('retry')
     }
   }
 
-  get #freeSlots(): number {
+  get #freeSequenceNumbers(): number {
     return maxOpenWrites - (this.#lastSeq - this.#ackedSeq)
   }
 }

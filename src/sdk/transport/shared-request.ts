@@ -98,9 +98,9 @@ export class SharedRequest implements SendOptions {
     return this.#hasResponseBegun
   }
 
-  inheritProgress(earlier: SharedRequest): void {
-    this.#wasSent ||= earlier.#wasSent
-    this.#hasResponseBegun ||= earlier.#hasResponseBegun
+  inheritProgress(earlierRequest: SharedRequest): void {
+    this.#wasSent ||= earlierRequest.#wasSent
+    this.#hasResponseBegun ||= earlierRequest.#hasResponseBegun
   }
 
   readonly onSent = (): void => {
@@ -128,7 +128,7 @@ export class SharedRequest implements SendOptions {
 function parentSpanOf(attempts: readonly BatchedAttempt[]): CallSpan | undefined {
   if (attempts[0]?.call.span === undefined) return undefined
   const spans = attempts.flatMap(({ call }) => call.span ?? [])
-  const parent = spans.find(({ isRecorded }) => isRecorded) ?? spans[0]
-  if (parent !== undefined) for (const span of spans) if (span !== parent) span.linkTo(parent)
-  return parent
+  const parentSpan = spans.find(({ isRecorded }) => isRecorded) ?? spans[0]
+  if (parentSpan !== undefined) for (const span of spans) if (span !== parentSpan) span.linkTo(parentSpan)
+  return parentSpan
 }

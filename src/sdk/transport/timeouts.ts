@@ -28,7 +28,7 @@ export class Timeouts {
   readonly #dueTimes: number[] = []
   /** Runs only while there are handlers, so that it does not keep an idle process alive. */
   #timer: ReturnType<typeof setTimeout> | undefined
-  #timerAt = Number.POSITIVE_INFINITY
+  #timerDueAt = Number.POSITIVE_INFINITY
 
   /**
    * Schedules the handler for the time `at`, and never calls it early. The handler must have no timeout yet.
@@ -37,36 +37,36 @@ export class Timeouts {
     // The due time is rounded up, so that many handlers are due together. Each firing of the timer scans all
     // handlers, so fewer firings save CPU time.
     const granularityMs = at - now < maxExactTimeoutMs ? 1 : coarseStepMs
-    const time = Math.ceil(at / granularityMs) * granularityMs
+    const dueTime = Math.ceil(at / granularityMs) * granularityMs
     handler.timerIndex = this.#handlers.push(handler) - 1
-    this.#dueTimes.push(time)
-    if (time < this.#timerAt) this.#waitUntil(time, now)
+    this.#dueTimes.push(dueTime)
+    if (dueTime < this.#timerDueAt) this.#setTimerFor(dueTime, now)
   }
 
   clear(handler: TimeoutHandler): void {
     const handlerIndex = handler.timerIndex
     if (handlerIndex < 0) return
     const lastHandler = this.#handlers.pop()
-    const time = this.#dueTimes.pop()
+    const dueTime = this.#dueTimes.pop()
     handler.timerIndex = -1
-    if (lastHandler !== handler && lastHandler !== undefined && time !== undefined) {
+    if (lastHandler !== handler && lastHandler !== undefined && dueTime !== undefined) {
       this.#handlers[handlerIndex] = lastHandler
-      this.#dueTimes[handlerIndex] = time
+      this.#dueTimes[handlerIndex] = dueTime
       lastHandler.timerIndex = handlerIndex
     }
-    if (this.#handlers.length === 0) this.#stop()
+    if (this.#handlers.length === 0) this.#stopTimer()
   }
 
-  #stop(): void {
+  #stopTimer(): void {
     clearTimeout(this.#timer)
-    this.#timerAt = Number.POSITIVE_INFINITY
+    this.#timerDueAt = Number.POSITIVE_INFINITY
   }
 
-  #waitUntil(time: number, now: number): void {
-    this.#stop()
-    this.#timerAt = time
+  #setTimerFor(dueTime: number, now: number): void {
+    this.#stopTimer()
+    this.#timerDueAt = dueTime
     // Rounded up, because timers drop fractions of a millisecond.
-    this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, Math.ceil(time - now)))
+    this.#timer = setTimeout(() => this.#onTimer(), Math.max(0, Math.ceil(dueTime - now)))
   }
 
   /**
@@ -80,9 +80,9 @@ export class Timeouts {
       (_, handlerIndex) => (this.#dueTimes[handlerIndex] ?? now) <= now,
     )
     let nextDueTime = Number.POSITIVE_INFINITY
-    for (const time of this.#dueTimes) if (time > now && time < nextDueTime) nextDueTime = time
-    if (nextDueTime === Number.POSITIVE_INFINITY) this.#stop()
-    else this.#waitUntil(nextDueTime, now)
+    for (const dueTime of this.#dueTimes) if (dueTime > now && dueTime < nextDueTime) nextDueTime = dueTime
+    if (nextDueTime === Number.POSITIVE_INFINITY) this.#stopTimer()
+    else this.#setTimerFor(nextDueTime, now)
     for (const handler of dueHandlers) {
       if (handler.timerIndex < 0) continue
       this.clear(handler)

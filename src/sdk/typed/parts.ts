@@ -6,12 +6,12 @@
  * A snapshot of one node in the tree of a value that was read: a field, an array item or the whole value. It
  * is taken before the caller's update function can change the value.
  */
-export type Part = {
+export type PartSnapshot = {
   /** The stored JSON of this part. Undefined if the schema has added the part, as for a default. */
   readonly stored: unknown
   readonly fingerprint: Fingerprint
-  readonly fields: ReadonlyMap<string, Part> | undefined
-  readonly items: readonly Part[] | undefined
+  readonly fields: ReadonlyMap<string, PartSnapshot> | undefined
+  readonly items: readonly PartSnapshot[] | undefined
 }
 
 /**
@@ -24,7 +24,7 @@ export type Fingerprint = string | undefined
  * Maps each object of a parsed value to its snapshot, so that the object is recognized wherever the caller's
  * update function moves it.
  */
-export type PartByObject = WeakMap<object, Part>
+export type SnapshotByObject = WeakMap<object, PartSnapshot>
 
 export function fingerprintOf(value: unknown): Fingerprint {
   try {
@@ -42,20 +42,20 @@ function fingerprintReplacer(_: string, value: unknown): unknown {
 }
 
 /** Whether the value is an ordinary object, which `JSON.stringify` writes field by field. */
-export function hasFields(value: unknown): value is Readonly<Record<string, unknown>> {
+export function isPlainObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return (
     Object.prototype.toString.call(value) === '[object Object]' &&
     typeof Object(value).toJSON !== 'function' &&
-    exactJson.isRawJSON?.(value) !== true
+    jsonWithRawSupport.isRawJSON?.(value) !== true
   )
 }
 
 export function fieldOf(value: unknown, name: string): unknown {
-  return hasFields(value) && Object.hasOwn(value, name) ? value[name] : undefined
+  return isPlainObject(value) && Object.hasOwn(value, name) ? value[name] : undefined
 }
 
 /** Node 20 and some browsers lack `rawJSON` and `isRawJSON`. */
-const exactJson = JSON as { rawJSON?(text: string): unknown; isRawJSON?(value: unknown): boolean }
+const jsonWithRawSupport = JSON as { rawJSON?(text: string): unknown; isRawJSON?(value: unknown): boolean }
 
 /**
  * Parses JSON without rounding long numbers, so that they can be written back unchanged. A service in another
@@ -65,35 +65,41 @@ export function parseExactly(text: string): unknown {
   if (!/[\d.]{16}/.test(text)) return JSON.parse(text)
   return JSON.parse(text, (_, value: unknown, { source }: { readonly source?: string } = {}) =>
     typeof value === 'number' && source !== undefined && source !== String(value)
-      ? (exactJson.rawJSON?.(source) ?? value)
+      ? (jsonWithRawSupport.rawJSON?.(source) ?? value)
       : value,
   )
 }
 
-export function partOf(output: unknown, stored: unknown, origins: PartByObject): Part {
-  const fingerprint = fingerprintOf(output)
-  let fields: Part['fields']
-  let items: Part['items']
-  if (fingerprint !== undefined && Array.isArray(output)) {
-    const storedItems = storedItemsOf(output, Array.isArray(stored) ? stored : [])
-    items = output.map((item, at) => partOf(item, storedItems[at], origins))
-  } else if (fingerprint !== undefined && hasFields(output)) {
-    const entries = Object.entries(output)
-    fields = new Map(entries.map(([name, field]) => [name, partOf(field, fieldOf(stored, name), origins)]))
+export function snapshotOfPart(
+  schemaOutput: unknown,
+  stored: unknown,
+  snapshotByObject: SnapshotByObject,
+): PartSnapshot {
+  const fingerprint = fingerprintOf(schemaOutput)
+  let fields: PartSnapshot['fields']
+  let items: PartSnapshot['items']
+  if (fingerprint !== undefined && Array.isArray(schemaOutput)) {
+    const storedItems = storedItemsOf(schemaOutput, Array.isArray(stored) ? stored : [])
+    items = schemaOutput.map((item, index) => snapshotOfPart(item, storedItems[index], snapshotByObject))
+  } else if (fingerprint !== undefined && isPlainObject(schemaOutput)) {
+    const entries = Object.entries(schemaOutput)
+    fields = new Map(
+      entries.map(([name, field]) => [name, snapshotOfPart(field, fieldOf(stored, name), snapshotByObject)]),
+    )
   }
-  const part = { stored, fingerprint, fields, items }
-  if ((fields ?? items) !== undefined) origins.set(Object(output), part)
-  return part
+  const snapshot = { stored, fingerprint, fields, items }
+  if ((fields ?? items) !== undefined) snapshotByObject.set(Object(schemaOutput), snapshot)
+  return snapshot
 }
 
 /**
  * For each item of an array in the schema's output, finds the item of the stored JSON that it came from. The
  * two usually have the same index, unless the schema sorts or filters the array.
  */
-function storedItemsOf(output: readonly unknown[], stored: readonly unknown[]): readonly unknown[] {
-  const matchedPositions = matchItems(output.map(signatureOf), stored.map(signatureOf), [])
-  if (output.length === stored.length && matchedPositions.includes(undefined)) return stored
-  return matchedPositions.map((at) => (at === undefined ? undefined : stored[at]))
+function storedItemsOf(schemaOutput: readonly unknown[], stored: readonly unknown[]): readonly unknown[] {
+  const matchedPositions = matchItems(schemaOutput.map(signatureOf), stored.map(signatureOf), [])
+  if (schemaOutput.length === stored.length && matchedPositions.includes(undefined)) return stored
+  return matchedPositions.map((index) => (index === undefined ? undefined : stored[index]))
 }
 
 /**
@@ -101,18 +107,20 @@ function storedItemsOf(output: readonly unknown[], stored: readonly unknown[]): 
  * was read. An item that the caller has added gets undefined.
  */
 export function findItemsAsRead(
-  list: readonly unknown[],
-  earlier: readonly Part[],
-  origins: PartByObject,
-): readonly (Part | undefined)[] {
-  const positions = new Map<Part | undefined, number>(earlier.map((part, at) => [part, at]))
-  const knownPositions = list.map((item) => positions.get(origins.get(Object(item))))
-  const signatures = earlier.map(({ fingerprint, fields = [] }) => ({
+  changedItems: readonly unknown[],
+  earlierItems: readonly PartSnapshot[],
+  snapshotByObject: SnapshotByObject,
+): readonly (PartSnapshot | undefined)[] {
+  const itemPositions = new Map<PartSnapshot | undefined, number>(
+    earlierItems.map((snapshot, index) => [snapshot, index]),
+  )
+  const knownPositions = changedItems.map((item) => itemPositions.get(snapshotByObject.get(Object(item))))
+  const signatures = earlierItems.map(({ fingerprint, fields = [] }) => ({
     fingerprint,
     fields: Array.from(fields, ([name, field]) => `${name}\0${field.fingerprint}`),
   }))
-  return matchItems(list.map(signatureOf), signatures, knownPositions).map((at) =>
-    at === undefined ? undefined : earlier[at],
+  return matchItems(changedItems.map(signatureOf), signatures, knownPositions).map((index) =>
+    index === undefined ? undefined : earlierItems[index],
   )
 }
 
@@ -123,7 +131,7 @@ export function findItemsAsRead(
 type ItemSignature = { readonly fingerprint: Fingerprint; readonly fields: readonly string[] }
 
 function signatureOf(value: unknown): ItemSignature {
-  const entries = hasFields(value) ? Object.entries(value) : []
+  const entries = isPlainObject(value) ? Object.entries(value) : []
   return {
     fingerprint: fingerprintOf(value),
     fields: entries.map(([name, field]) => `${name}\0${fingerprintOf(field)}`),
@@ -138,40 +146,55 @@ function signatureOf(value: unknown): ItemSignature {
  */
 function matchItems(
   items: readonly ItemSignature[],
-  earlier: readonly ItemSignature[],
+  earlierItems: readonly ItemSignature[],
   knownPositions: readonly (number | undefined)[],
 ): (number | undefined)[] {
-  const matchedPositions = Array.from(items, (_, at) => knownPositions[at])
+  const matchedPositions = Array.from(items, (_, index) => knownPositions[index])
   const takenPositions = new Set(matchedPositions)
-  const recordMatch = (at: number, from: number | undefined): void => {
-    if (from === undefined || matchedPositions[at] !== undefined || takenPositions.has(from)) return
-    matchedPositions[at] = from
-    takenPositions.add(from)
+  const recordMatch = (index: number, earlierIndex: number | undefined): void => {
+    if (
+      earlierIndex === undefined ||
+      matchedPositions[index] !== undefined ||
+      takenPositions.has(earlierIndex)
+    )
+      return
+    matchedPositions[index] = earlierIndex
+    takenPositions.add(earlierIndex)
   }
-  const hasSameLength = items.length === earlier.length
+  const hasSameLength = items.length === earlierItems.length
   if (hasSameLength)
-    for (const [at, { fingerprint }] of items.entries())
-      if (fingerprint === earlier[at]?.fingerprint) recordMatch(at, at)
-  const positionsByFingerprint = positionsBy(earlier, takenPositions, ({ fingerprint }) =>
+    for (const [index, { fingerprint }] of items.entries())
+      if (fingerprint === earlierItems[index]?.fingerprint) recordMatch(index, index)
+  const positionsByFingerprint = indexPositionsByText(earlierItems, takenPositions, ({ fingerprint }) =>
     fingerprint === undefined ? [] : [fingerprint],
   )
-  for (const [at, { fingerprint = '' }] of items.entries())
-    if (matchedPositions[at] === undefined) recordMatch(at, positionsByFingerprint.get(fingerprint)?.pop())
-  const positionsByField = positionsBy(earlier, takenPositions, ({ fields }) => fields)
-  const candidates = items.flatMap(({ fields }, at) => {
-    if (matchedPositions[at] !== undefined) return []
+  for (const [index, { fingerprint = '' }] of items.entries())
+    if (matchedPositions[index] === undefined)
+      recordMatch(index, positionsByFingerprint.get(fingerprint)?.pop())
+  const positionsByField = indexPositionsByText(earlierItems, takenPositions, ({ fields }) => fields)
+  const possibleMatches = items.flatMap(({ fields }, index) => {
+    if (matchedPositions[index] !== undefined) return []
     const ownFields = new Set(fields)
     const suggestedPositions = fields
       .map((field) => positionsByField.get(field) ?? [])
       .filter(({ length }) => length === 1)
-    return Array.from(new Set([...(hasSameLength ? [at] : []), ...suggestedPositions.flat()]), (from) => {
-      const sharedFieldCount = earlier[from]?.fields.filter((field) => ownFields.has(field)).length ?? 0
-      return { at, from, shared: sharedFieldCount, distance: Math.abs(at - from) }
-    })
+    return Array.from(
+      new Set([...(hasSameLength ? [index] : []), ...suggestedPositions.flat()]),
+      (earlierIndex) => {
+        const sharedFieldCount =
+          earlierItems[earlierIndex]?.fields.filter((field) => ownFields.has(field)).length ?? 0
+        return {
+          at: index,
+          from: earlierIndex,
+          shared: sharedFieldCount,
+          distance: Math.abs(index - earlierIndex),
+        }
+      },
+    )
   })
-  candidates.sort((one, other) => other.shared - one.shared || one.distance - other.distance)
-  for (const { at, from, shared: sharedFieldCount } of candidates)
-    if (sharedFieldCount > 0) recordMatch(at, from)
+  possibleMatches.sort((one, other) => other.shared - one.shared || one.distance - other.distance)
+  for (const { at: index, from: earlierIndex, shared: sharedFieldCount } of possibleMatches)
+    if (sharedFieldCount > 0) recordMatch(index, earlierIndex)
   return matchedPositions
 }
 
@@ -179,17 +202,17 @@ function matchItems(
  * Builds an index of the items that are not matched yet. It maps each text that `textsOf` returns to the
  * positions of the items with that text, in descending order.
  */
-function positionsBy(
+function indexPositionsByText(
   items: readonly ItemSignature[],
   takenPositions: ReadonlySet<number | undefined>,
   textsOf: (item: ItemSignature) => readonly string[],
 ): ReadonlyMap<string, number[]> {
   const positionsByText = new Map<string, number[]>()
-  for (const [at, item] of [...items.entries()].reverse()) {
-    for (const text of takenPositions.has(at) ? [] : textsOf(item)) {
-      const positions = positionsByText.get(text)
-      if (positions === undefined) positionsByText.set(text, [at])
-      else positions.push(at)
+  for (const [index, item] of [...items.entries()].reverse()) {
+    for (const text of takenPositions.has(index) ? [] : textsOf(item)) {
+      const itemPositions = positionsByText.get(text)
+      if (itemPositions === undefined) positionsByText.set(text, [index])
+      else itemPositions.push(index)
     }
   }
   return positionsByText

@@ -18,24 +18,24 @@ import {
   fieldOf,
   findItemsAsRead,
   fingerprintOf,
-  hasFields,
-  type Part,
-  type PartByObject,
+  isPlainObject,
+  type PartSnapshot,
   parseExactly,
-  partOf,
+  type SnapshotByObject,
+  snapshotOfPart,
 } from './parts.ts'
 import { type SchemaIssue, type StandardSchema, unreadableValueError } from './schema.ts'
 
 /** The JSON to store, and the output that a later read of that JSON returns. */
-export type Encoded<Output> = { readonly text: string; readonly value: Output }
+export type EncodedValue<Output> = { readonly text: string; readonly value: Output }
 
 type ValidationResult<Output> =
-  (Encoded<Output> & { readonly issues?: undefined }) | { readonly issues: readonly SchemaIssue[] }
+  (EncodedValue<Output> & { readonly issues?: undefined }) | { readonly issues: readonly SchemaIssue[] }
 
 /** Remembers the values that one attempt has read through one schema, and encodes their replacements. */
-export class Rewriter<Output> {
+export class ValueRewriter<Output> {
   readonly #schema: StandardSchema<unknown, Output>
-  readonly #origins: PartByObject = new WeakMap()
+  readonly #snapshotByObject: SnapshotByObject = new WeakMap()
 
   constructor(schema: StandardSchema<unknown, Output>) {
     this.#schema = schema
@@ -46,9 +46,11 @@ export class Rewriter<Output> {
    * the schema's output equals the stored JSON. No snapshot is needed then, because the schema has neither
    * stripped nor added a field.
    */
-  remember(stored: Uint8Array, output: Output): Part | undefined {
+  remember(stored: Uint8Array, output: Output): PartSnapshot | undefined {
     const text = new TextDecoder().decode(stored)
-    return fingerprintOf(output) === text ? undefined : partOf(output, parseExactly(text), this.#origins)
+    return fingerprintOf(output) === text
+      ? undefined
+      : snapshotOfPart(output, parseExactly(text), this.#snapshotByObject)
   }
 
   /**
@@ -56,41 +58,47 @@ export class Rewriter<Output> {
    * it replaces. The new value is copied before this method returns, so later changes have no effect. Rejects
    * with a `SchemaError`.
    */
-  async encode(key: string, value: unknown, earlier: Part | undefined): Promise<Encoded<Output>> {
-    const validation = await this.#chooseEncoding(new Draft({ key, value, earlier }, this.#origins))
+  async encode(
+    key: string,
+    value: unknown,
+    earlierSnapshot: PartSnapshot | undefined,
+  ): Promise<EncodedValue<Output>> {
+    const validation = await this.#chooseEncoding(
+      new JsonDraft({ key, value, earlier: earlierSnapshot }, this.#snapshotByObject),
+    )
     if (validation.issues === undefined) return validation
     throw await unreadableValueError(this.#schema, { key, value }, validation.issues)
   }
 
-  async #chooseEncoding(draft: Draft): Promise<ValidationResult<Output>> {
-    const { hidden, added, changed } = draft
-    const withoutAddedFields = await this.#validateJson(draft.text(hidden, []))
-    if (hidden.size + added.length === 0) return withoutAddedFields
-    const withoutHiddenFields = await this.#validateJson(draft.text(new Set(), added))
-    const isUnchangedAt = ({ value }: Encoded<Output>, { path, fingerprint }: ValueLocation) =>
+  async #chooseEncoding(draft: JsonDraft): Promise<ValidationResult<Output>> {
+    const { hiddenFields, addedFields, changedFields } = draft
+    const withoutAddedFields = await this.#validateJson(draft.text(hiddenFields, []))
+    if (hiddenFields.size + addedFields.length === 0) return withoutAddedFields
+    const withoutHiddenFields = await this.#validateJson(draft.text(new Set(), addedFields))
+    const isUnchangedAt = ({ value }: EncodedValue<Output>, { path, fingerprint }: ValueLocation) =>
       fingerprintOf(path.reduce<unknown>((part, name) => Object(part)[name], value)) === fingerprint
-    const hasAllChanges = (validation: ValidationResult<Output>): validation is Encoded<Output> =>
+    const hasAllChanges = (validation: ValidationResult<Output>): validation is EncodedValue<Output> =>
       validation.issues === undefined &&
       (withoutHiddenFields.issues !== undefined ||
-        changed.every(
+        changedFields.every(
           (location) => !isUnchangedAt(validation, location) || isUnchangedAt(withoutHiddenFields, location),
         ))
     if (hasAllChanges(withoutAddedFields)) {
       // A field that the schema has added, such as a default, is normally not stored, because the next read
       // adds it again. It is stored if that read would give another value, as with a random default, because
       // the caller may rely on the value that it has seen.
-      const unstableDefaults = added.filter((location) => !isUnchangedAt(withoutAddedFields, location))
+      const unstableDefaults = addedFields.filter((location) => !isUnchangedAt(withoutAddedFields, location))
       const withUnstableDefaults =
         unstableDefaults.length === 0
           ? withoutAddedFields
-          : await this.#validateJson(draft.text(hidden, unstableDefaults))
+          : await this.#validateJson(draft.text(hiddenFields, unstableDefaults))
       return hasAllChanges(withUnstableDefaults) ? withUnstableDefaults : withoutAddedFields
     }
     let bestEncoding = withoutHiddenFields
     let keptHiddenFields = new Set<string>()
-    for (const name of hidden) {
+    for (const name of hiddenFields) {
       const candidateHiddenFields = new Set([...keptHiddenFields, name])
-      const validation = await this.#validateJson(draft.text(candidateHiddenFields, added))
+      const validation = await this.#validateJson(draft.text(candidateHiddenFields, addedFields))
       if (hasAllChanges(validation)) {
         bestEncoding = validation
         keptHiddenFields = candidateHiddenFields
@@ -105,19 +113,19 @@ export class Rewriter<Output> {
   }
 }
 
-type Path = readonly (string | number)[]
+type ValuePath = readonly (string | number)[]
 
 /** A path in the caller's value, and the fingerprint that the schema's output had at that path. */
-type ValueLocation = { readonly path: Path; readonly fingerprint: Fingerprint }
+type ValueLocation = { readonly path: ValuePath; readonly fingerprint: Fingerprint }
 
 /** The caller's value, with the stored JSON in place of every unchanged part. */
-class Draft {
+class JsonDraft {
   /** The names of the stored fields that the schema has stripped, so that the caller has not seen them. */
-  readonly hidden = new Set<string>()
-  readonly added: ValueLocation[] = []
-  readonly changed: ValueLocation[] = []
+  readonly hiddenFields = new Set<string>()
+  readonly addedFields: ValueLocation[] = []
+  readonly changedFields: ValueLocation[] = []
   readonly #key: string
-  readonly #origins: PartByObject
+  readonly #snapshotByObject: SnapshotByObject
   readonly #mergedValue: unknown
   /**
    * Selects which of the fields that the schema has stripped or added are written by the current
@@ -130,45 +138,53 @@ class Draft {
     {
       key,
       value,
-      earlier,
-    }: { readonly key: string; readonly value: unknown; readonly earlier?: Part | undefined },
-    origins: PartByObject,
+      earlier: earlierSnapshot,
+    }: { readonly key: string; readonly value: unknown; readonly earlier?: PartSnapshot | undefined },
+    snapshotByObject: SnapshotByObject,
   ) {
     this.#key = key
-    this.#origins = origins
+    this.#snapshotByObject = snapshotByObject
     // A value without a fingerprint may have a cycle, on which the merge below would never end. `jsonText` is
     // called only to throw the error for such a value.
     if (fingerprintOf(value) === undefined) jsonText(key, value)
-    this.#mergedValue = this.#merge(value, earlier, [])
+    this.#mergedValue = this.#merge(value, earlierSnapshot, [])
   }
 
-  text(hidden: Iterable<string>, added: readonly ValueLocation[]): string {
-    this.#includedFields = new Set([...hidden, ...added])
+  text(hiddenFields: Iterable<string>, addedFields: readonly ValueLocation[]): string {
+    this.#includedFields = new Set([...hiddenFields, ...addedFields])
     return jsonText(this.#key, this.#mergedValue)
   }
 
-  #merge(value: unknown, positional: Part | undefined, path: Path): unknown {
-    const earlier = this.#origins.get(Object(value)) ?? positional
-    if (earlier?.fingerprint !== undefined && fingerprintOf(value) === earlier.fingerprint) {
-      if (earlier.stored !== undefined) return earlier.stored
+  #merge(value: unknown, snapshotAtPath: PartSnapshot | undefined, path: ValuePath): unknown {
+    const earlierSnapshot = this.#snapshotByObject.get(Object(value)) ?? snapshotAtPath
+    if (earlierSnapshot?.fingerprint !== undefined && fingerprintOf(value) === earlierSnapshot.fingerprint) {
+      if (earlierSnapshot.stored !== undefined) return earlierSnapshot.stored
       if (typeof path.at(-1) === 'string')
-        return this.#addedField(value, { path, fingerprint: earlier.fingerprint })
-    } else if (earlier !== undefined) this.changed.push({ path, fingerprint: earlier.fingerprint })
-    if (hasFields(value)) return this.#mergeFields(value, earlier, path)
-    if (!Array.isArray(value)) return copyOf(value)
-    const list = [...value]
-    const items = earlier?.items === undefined ? [] : findItemsAsRead(list, earlier.items, this.#origins)
-    return list.map((item, at) => this.#merge(item, items[at], [...path, at]))
+        return this.#addedField(value, { path, fingerprint: earlierSnapshot.fingerprint })
+    } else if (earlierSnapshot !== undefined)
+      this.changedFields.push({ path, fingerprint: earlierSnapshot.fingerprint })
+    if (isPlainObject(value)) return this.#mergeFields(value, earlierSnapshot, path)
+    if (!Array.isArray(value)) return copyThroughJson(value)
+    const currentItems = [...value]
+    const itemSnapshots =
+      earlierSnapshot?.items === undefined
+        ? []
+        : findItemsAsRead(currentItems, earlierSnapshot.items, this.#snapshotByObject)
+    return currentItems.map((item, index) => this.#merge(item, itemSnapshots[index], [...path, index]))
   }
 
-  #mergeFields(value: Readonly<Record<string, unknown>>, earlier: Part | undefined, path: Path): object {
-    const stored = hasFields(earlier?.stored) ? earlier.stored : {}
-    const visibleFieldNames = new Set([...Object.keys(value), ...(earlier?.fields?.keys() ?? [])])
+  #mergeFields(
+    value: Readonly<Record<string, unknown>>,
+    earlierSnapshot: PartSnapshot | undefined,
+    path: ValuePath,
+  ): object {
+    const stored = isPlainObject(earlierSnapshot?.stored) ? earlierSnapshot.stored : {}
+    const visibleFieldNames = new Set([...Object.keys(value), ...(earlierSnapshot?.fields?.keys() ?? [])])
     const fields = Array.from(new Set([...Object.keys(stored), ...visibleFieldNames]), (name) => {
       if (visibleFieldNames.has(name))
-        return [name, this.#merge(fieldOf(value, name), earlier?.fields?.get(name), [...path, name])]
-      this.hidden.add(name)
-      return [name, this.#optionalField(name, stored[name])]
+        return [name, this.#merge(fieldOf(value, name), earlierSnapshot?.fields?.get(name), [...path, name])]
+      this.hiddenFields.add(name)
+      return [name, this.#selectableField(name, stored[name])]
     })
     return Object.fromEntries(fields)
   }
@@ -178,16 +194,16 @@ class Draft {
     // or a `Set`. The fingerprint marks such values with NUL. Nothing is lost, because the schema adds the
     // field again at the next read.
     if (value === undefined || location.fingerprint?.includes('"\\u0000')) return undefined
-    this.added.push(location)
-    return this.#optionalField(location, copyOf(value))
+    this.addedFields.push(location)
+    return this.#selectableField(location, copyThroughJson(value))
   }
 
-  #optionalField(choice: string | ValueLocation, value: unknown): object {
-    return { toJSON: () => (this.#includedFields.has(choice) ? value : undefined) }
+  #selectableField(fieldId: string | ValueLocation, value: unknown): object {
+    return { toJSON: () => (this.#includedFields.has(fieldId) ? value : undefined) }
   }
 }
 
-function copyOf(value: unknown): unknown {
+function copyThroughJson(value: unknown): unknown {
   if (typeof value !== 'object') return value
   const text: string | undefined = JSON.stringify(value)
   return text === undefined ? undefined : JSON.parse(text)

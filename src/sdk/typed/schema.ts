@@ -34,7 +34,7 @@ export class SchemaError extends TypeError {
 }
 
 /** Validates a value, and resolves with the schema's output. Rejects with a `SchemaError`. */
-export async function validate<Output>(
+export async function validateOrThrow<Output>(
   schema: StandardSchema<unknown, Output>,
   key: string,
   value: unknown,
@@ -47,7 +47,7 @@ export async function validate<Output>(
 /**
  * Parses and validates a stored value, and resolves with the schema's output. Rejects with a `SchemaError`.
  */
-export async function decode<Output>(
+export async function decodeAndValidate<Output>(
   schema: StandardSchema<unknown, Output>,
   key: string,
   value: Uint8Array,
@@ -59,7 +59,7 @@ export async function decode<Output>(
     const reason = error instanceof Error ? error.message : String(error)
     throw new SchemaError(key, [{ message: `it is not JSON (${reason})` }])
   }
-  return validate(schema, key, parsedValue)
+  return validateOrThrow(schema, key, parsedValue)
 }
 
 /**
@@ -78,6 +78,6 @@ export async function unreadableValueError(
 }
 
 function issueText({ message, path = [] }: SchemaIssue): string {
-  const names = path.map((part) => String(typeof part === 'object' ? part.key : part))
-  return names.length === 0 ? message : `${names.join('.')}: ${message}`
+  const pathSegments = path.map((segment) => String(typeof segment === 'object' ? segment.key : segment))
+  return pathSegments.length === 0 ? message : `${pathSegments.join('.')}: ${message}`
 }

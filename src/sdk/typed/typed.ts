@@ -12,7 +12,7 @@ import { countWithoutLocks, isLockKey, listWithoutLocks } from '../locks/lock-ke
 import { boundsOf } from '../many-keys.ts'
 import type { MirrorView } from '../mirror/mirror.ts'
 import type { Mirror, MirrorOptions } from '../mirror/types.ts'
-import { asJson, checkUnicode, jsonText, jsonType, requireList } from '../operations.ts'
+import { checkUnicode, jsonText, jsonType, requireList, withJsonContentType } from '../operations.ts'
 import { checkOptions } from '../options.ts'
 import type {
   DeleteManyOptions,
@@ -35,9 +35,15 @@ import type {
 } from '../types.ts'
 import type { KeyUpdate, Updated, UpdateOptions, Updater } from '../update.ts'
 import { type TypedWatchEvent, typedWatch } from '../watch/typed-watch.ts'
-import { atPlace, inOrder, type Place } from '../write-order.ts'
-import { Rewriter } from './rewriter.ts'
-import { decode, SchemaError, type StandardSchema, unreadableValueError, validate } from './schema.ts'
+import { type PlaceInWriteOrder, runInWriteOrder, withReservedPlace } from '../write-order.ts'
+import { ValueRewriter } from './rewriter.ts'
+import {
+  decodeAndValidate,
+  SchemaError,
+  type StandardSchema,
+  unreadableValueError,
+  validateOrThrow,
+} from './schema.ts'
 
 export type TypedOptions = {
   /** Added before every key. The keys that methods return do not include it. */
@@ -80,7 +86,7 @@ type BaseStore = KeyValueStore &
     count(options: CountOptions): Promise<KeyCount>
     mirrorDecoded<Output>(view: MirrorView<Output>, options: MirrorOptions): Promise<Mirror<Output>>
     register(key: string, value: Value, options: RegisterOptions): Promise<Registration>
-    reserve(keys: readonly string[]): Place
+    reserve(keys: readonly string[]): PlaceInWriteOrder
     updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
   }
 
@@ -108,7 +114,7 @@ export class TypedStore<Input, Output = Input> {
     this.#store = store
     this.#schema = schema
     this.#prefix = prefix
-    this.binding = { store, prefix, schema, decode: (entry) => this.#read(entry) }
+    this.binding = { store, prefix, schema, decode: (entry) => this.#decodeEntry(entry) }
   }
 
   /** Resolves with the schema's output for the stored value, or with undefined if the key is missing. */
@@ -118,20 +124,21 @@ export class TypedStore<Input, Output = Input> {
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<TypedEntry<Output> | undefined> {
     const entry = await this.#store.getEntry(this.#prefix + key, options)
-    return entry === undefined ? undefined : this.#read(entry)
+    return entry === undefined ? undefined : this.#decodeEntry(entry)
   }
 
   /** Validates the value, and stores it as JSON. Replaces the whole value, unlike `update`. */
   async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
     // Reserves the write's place in the client's order of writes before the async validation, so that no
     // later write overtakes it.
-    const place = this.#store.reserve([this.#prefix + key])
+    const reservedPlace = this.#store.reserve([this.#prefix + key])
     try {
-      const text = await this.#encode(key, value)
-      const orderedOptions = typeof options === 'object' ? atPlace(place, asJson(options)) : options
+      const text = await this.#validateAndEncode(key, value)
+      const orderedOptions =
+        typeof options === 'object' ? withReservedPlace(reservedPlace, withJsonContentType(options)) : options
       return await this.#store.set(this.#prefix + key, text, orderedOptions)
     } finally {
-      place.leave()
+      reservedPlace.leave()
     }
   }
 
@@ -159,14 +166,14 @@ export class TypedStore<Input, Output = Input> {
     // is computed before the write, because a schema error must not fail the call after the write has
     // succeeded.
     let lastResult: { readonly value: Output } | undefined
-    const changeText = async (entry: Entry | undefined) => {
-      const rewriter = new Rewriter(this.#schema)
-      const currentValue = entry && { value: await this.#parse(key, entry.value) }
+    const computeNewJson = async (entry: Entry | undefined) => {
+      const rewriter = new ValueRewriter(this.#schema)
+      const currentValue = entry && { value: await this.#decodeValue(key, entry.value) }
       const valueAsRead = entry && currentValue && rewriter.remember(entry.value, currentValue.value)
       const newValue = await change(currentValue?.value)
       if (newValue === undefined) {
         // The value is parsed again, because the function may have changed its argument.
-        lastResult = entry && { value: await this.#parse(key, entry.value) }
+        lastResult = entry && { value: await this.#decodeValue(key, entry.value) }
         return undefined
       }
       const encodedValue = await rewriter.encode(key, newValue, valueAsRead)
@@ -175,7 +182,7 @@ export class TypedStore<Input, Output = Input> {
     }
     const request = {
       key: this.#prefix + checkUnicode(key, 'key', 'invalid-key'),
-      change: changeText,
+      change: computeNewJson,
       newContentType: jsonType,
     }
     const updateResult = await this.#store.updateKey(request, options)
@@ -184,8 +191,8 @@ export class TypedStore<Input, Output = Input> {
 
   /** Like `Store.register`. */
   async register(key: string, value: Input, options: RegisterOptions = {}): Promise<Registration> {
-    const text = await this.#encode(checkUnicode(key, 'key', 'invalid-key'), value)
-    const registration = await this.#store.register(this.#prefix + key, text, asJson(options))
+    const text = await this.#validateAndEncode(checkUnicode(key, 'key', 'invalid-key'), value)
+    const registration = await this.#store.register(this.#prefix + key, text, withJsonContentType(options))
     const close = () => registration.close()
     return { key, signal: registration.signal, close, [Symbol.asyncDispose]: close }
   }
@@ -207,14 +214,14 @@ export class TypedStore<Input, Output = Input> {
     keys: Iterable<string>,
     options: ManyOptions & ReadOptions = {},
   ): Promise<(Output | undefined)[]> {
-    const names = [...requireList(keys, 'keys')]
+    const unprefixedKeys = [...requireList(keys, 'keys')]
     const values = await this.#store.getMany(
-      names.map((key) => this.#prefix + key),
+      unprefixedKeys.map((key) => this.#prefix + key),
       options,
     )
     return Promise.all(
       values.map((value, index) =>
-        value === undefined ? undefined : this.#parse(names[index] ?? '', value),
+        value === undefined ? undefined : this.#decodeValue(unprefixedKeys[index] ?? '', value),
       ),
     )
   }
@@ -225,18 +232,23 @@ export class TypedStore<Input, Output = Input> {
     options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
     const entryPairs = Array.from(entries, ([key, value]) => [key, value] as const)
-    const place = this.#store.reserve(entryPairs.map(([key]) => this.#prefix + key))
+    const reservedPlace = this.#store.reserve(entryPairs.map(([key]) => this.#prefix + key))
     try {
-      const rows = await Promise.all(
-        entryPairs.map(async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const),
+      const encodedEntries = await Promise.all(
+        entryPairs.map(
+          async ([key, value]) => [this.#prefix + key, await this.#validateAndEncode(key, value)] as const,
+        ),
       )
-      const jsonOptions = asJson(options)
+      const jsonOptions = withJsonContentType(options)
       // An atomic call is a single request, which takes over the reserved place and waits there within its
       // own timeout. A non-atomic call makes several requests, so it waits for the earlier writes first.
-      if (jsonOptions.atomic ?? true) return await this.#store.setMany(rows, atPlace(place, jsonOptions))
-      return await inOrder(place, jsonOptions, (orderedOptions) => this.#store.setMany(rows, orderedOptions))
+      if (jsonOptions.atomic ?? true)
+        return await this.#store.setMany(encodedEntries, withReservedPlace(reservedPlace, jsonOptions))
+      return await runInWriteOrder(reservedPlace, jsonOptions, (orderedOptions) =>
+        this.#store.setMany(encodedEntries, orderedOptions),
+      )
     } finally {
-      place.leave()
+      reservedPlace.leave()
     }
   }
 
@@ -245,9 +257,11 @@ export class TypedStore<Input, Output = Input> {
     keys: Iterable<string>,
     options: DeleteManyOptions = {},
   ): ReturnType<KeyValueStore['deleteMany']> {
-    const names = Array.from(requireList(keys, 'keys'), (key) => checkUnicode(key, 'key', 'invalid-key'))
+    const unprefixedKeys = Array.from(requireList(keys, 'keys'), (key) =>
+      checkUnicode(key, 'key', 'invalid-key'),
+    )
     return this.#store.deleteMany(
-      names.map((key) => this.#prefix + key),
+      unprefixedKeys.map((key) => this.#prefix + key),
       options,
     )
   }
@@ -288,7 +302,7 @@ export class TypedStore<Input, Output = Input> {
 
   /** Like `Store.getKeys`. `prefix`, `start` and `end` refer to keys without the prefix of this view. */
   async *getKeys(options: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
-    const keys = listWithoutLocks((query) => this.#store.getKeys(query), this.#withPrefix(options))
+    const keys = listWithoutLocks((query) => this.#store.getKeys(query), this.#withPrefixedRange(options))
     for await (const key of keys) yield key.slice(this.#prefix.length)
   }
 
@@ -296,9 +310,9 @@ export class TypedStore<Input, Output = Input> {
     onInvalid,
     ...options
   }: KeysOptions & OnInvalidOptions = {}): AsyncGenerator<TypedEntry<Output>, void, undefined> {
-    const entries = listWithoutLocks((query) => this.#store.entries(query), this.#withPrefix(options))
+    const entries = listWithoutLocks((query) => this.#store.entries(query), this.#withPrefixedRange(options))
     for await (const entry of entries) {
-      const typedEntry = await skipOnSchemaError(this.#read(entry), onInvalid)
+      const typedEntry = await skipOnSchemaError(this.#decodeEntry(entry), onInvalid)
       if (typedEntry !== undefined) yield typedEntry
     }
   }
@@ -311,18 +325,21 @@ export class TypedStore<Input, Output = Input> {
     onInvalid,
     ...options
   }: ListOptions & OnInvalidOptions = {}): Promise<Page<TypedEntry<Output>>> {
-    const page = await this.#store.list(this.#withPrefix(options))
+    const page = await this.#store.list(this.#withPrefixedRange(options))
     const entries = await Promise.all(
       page.entries
         .filter(({ key }) => !isLockKey(key))
-        .map((entry) => skipOnSchemaError(this.#read(entry), onInvalid)),
+        .map((entry) => skipOnSchemaError(this.#decodeEntry(entry), onInvalid)),
     )
     return { ...page, entries: entries.filter((entry) => entry !== undefined) }
   }
 
   /** Counts keys without reading their values, so invalid values count too. */
   async count(options: CountOptions = {}): Promise<KeyCount> {
-    const count = await countWithoutLocks((query) => this.#store.count(query), this.#withPrefix(options))
+    const count = await countWithoutLocks(
+      (query) => this.#store.count(query),
+      this.#withPrefixedRange(options),
+    )
     const prefixes = count.prefixes?.map((row) => ({ ...row, prefix: row.prefix.slice(this.#prefix.length) }))
     return { ...count, ...(prefixes && { prefixes }) }
   }
@@ -340,7 +357,7 @@ export class TypedStore<Input, Output = Input> {
     for await (const { before, after, ...change } of changes) {
       const key = change.key.slice(this.#prefix.length)
       const toTypedVersion = async ({ value, ...version }: Version): Promise<TypedVersion<Output>> => {
-        const parsedValue = value && (await skipOnSchemaError(this.#parse(key, value), onInvalid))
+        const parsedValue = value && (await skipOnSchemaError(this.#decodeValue(key, value), onInvalid))
         return parsedValue === undefined ? version : { ...version, value: parsedValue }
       }
       yield {
@@ -367,7 +384,7 @@ export class TypedStore<Input, Output = Input> {
     return typedWatch(this.#store.watch({ ...options, prefix, key }), {
       prefix: this.#prefix,
       hides: isLockKey,
-      decode: (entry) => skipOnSchemaError(this.#read(entry), onInvalid),
+      decode: (entry) => skipOnSchemaError(this.#decodeEntry(entry), onInvalid),
     })
   }
 
@@ -384,12 +401,12 @@ export class TypedStore<Input, Output = Input> {
       })
     const prefix = this.#prefix + checkUnicode(options.prefix ?? '', 'prefix')
     return this.#store.mirrorDecoded(
-      { decode: (entry, key) => this.#parse(key, entry.value), hides: isLockKey },
+      { decode: (entry, key) => this.#decodeValue(key, entry.value), hides: isLockKey },
       { ...options, prefix },
     )
   }
 
-  #withPrefix<Options extends KeysOptions>(options: Options): Options {
+  #withPrefixedRange<Options extends KeysOptions>(options: Options): Options {
     const { prefix, start, end } = options
     return {
       ...options,
@@ -403,30 +420,30 @@ export class TypedStore<Input, Output = Input> {
    * Validates a value, and returns its JSON. The JSON is parsed and validated too, because later reads see
    * only the JSON, and a value such as a `Date` changes its type there.
    */
-  async #encode(key: string, value: Input): Promise<string> {
-    await validate(this.#schema, key, value)
+  async #validateAndEncode(key: string, value: Input): Promise<string> {
+    await validateOrThrow(this.#schema, key, value)
     const text = jsonText(key, value)
     const { issues } = await this.#schema['~standard'].validate(JSON.parse(text))
     if (issues === undefined) return text
     throw await unreadableValueError(this.#schema, { key, value }, issues)
   }
 
-  async #read(entry: Entry): Promise<TypedEntry<Output>> {
+  async #decodeEntry(entry: Entry): Promise<TypedEntry<Output>> {
     const key = entry.key.slice(this.#prefix.length)
-    return { ...entry, key, value: await this.#parse(key, entry.value) }
+    return { ...entry, key, value: await this.#decodeValue(key, entry.value) }
   }
 
-  #parse(key: string, value: Uint8Array): Promise<Output> {
-    return decode(this.#schema, key, value)
+  #decodeValue(key: string, value: Uint8Array): Promise<Output> {
+    return decodeAndValidate(this.#schema, key, value)
   }
 }
 
 async function skipOnSchemaError<T>(
-  reading: Promise<T>,
+  pendingRead: Promise<T>,
   onInvalid: OnInvalidOptions['onInvalid'],
 ): Promise<T | undefined> {
   try {
-    return await reading
+    return await pendingRead
   } catch (error) {
     if (onInvalid === undefined || !(error instanceof SchemaError)) throw error
     // The handler is awaited, so that the rejection of an async handler reaches the caller like a throw.

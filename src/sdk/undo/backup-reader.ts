@@ -6,7 +6,7 @@ import { isInstance } from '../runtime.ts'
 import type { CallOptions } from '../types.ts'
 import type { BackupKey, BackupSource } from './types.ts'
 
-type Selection = CallOptions & { readonly from: string; readonly prefix: string }
+type KeySelection = CallOptions & { readonly from: string; readonly prefix: string }
 
 /** `revision` is the revision at which the backup was made. */
 type SelectedKeys = { readonly revision: number; readonly keys: readonly BackupKey[] }
@@ -19,28 +19,28 @@ const readChunkBytes = 1024 * 1024
  */
 export async function* readBackup(
   source: BackupSource,
-  { from, prefix, signal }: Selection,
+  { from: storeName, prefix, signal }: KeySelection,
 ): AsyncGenerator<SelectedKeys, void> {
-  const utf8 = new TextDecoder('utf-8', { ignoreBOM: true })
+  const utf8Decoder = new TextDecoder('utf-8', { ignoreBOM: true })
   const chunks = chunksOf(source)
   let header = { revision: 0, store: 0 }
   let previousKey: Uint8Array | undefined
   let rowCount = 0
   try {
-    for await (const part of decodeFrames(chunks, crc32)) {
+    for await (const frame of decodeFrames(chunks, crc32)) {
       signal?.throwIfAborted()
-      if (part.type === 'header') header = readHeader(part.bytes, from)
-      if (part.type === 'end' && part.rows !== rowCount)
-        throw corruptBackupError(`it has ${rowCount} rows, but declares ${part.rows}`)
-      if (part.type !== 'rows') continue
+      if (frame.type === 'header') header = readHeader(frame.bytes, storeName)
+      if (frame.type === 'end' && frame.rows !== rowCount)
+        throw corruptBackupError(`it has ${rowCount} rows, but declares ${frame.rows}`)
+      if (frame.type !== 'rows') continue
       const keys: BackupKey[] = []
-      for (const { row } of decodeRows(part.bytes)) {
+      for (const { row } of decodeRows(frame.bytes)) {
         rowCount += 1
         if (row.store !== header.store) continue
-        if (previousKey !== undefined && !precedes(previousKey, row.key))
+        if (previousKey !== undefined && !sortsBefore(previousKey, row.key))
           throw corruptBackupError('its keys are out of order')
         previousKey = row.key
-        const key = utf8.decode(row.key)
+        const key = utf8Decoder.decode(row.key)
         if (!key.startsWith(prefix)) continue
         const { value, contentType, expires } = row
         keys.push({
@@ -57,21 +57,25 @@ export async function* readBackup(
   }
 }
 
-function readHeader(bytes: Uint8Array, from: string): { revision: number; store: number } {
+function readHeader(bytes: Uint8Array, storeName: string): { revision: number; store: number } {
   const { revision, stores } = parseFrame(bytes, 'header')
   if (!isCount(revision) || !Array.isArray(stores))
     throw corruptBackupError('its header lacks required fields')
-  const names = stores.map((store) => String(store?.name))
-  if (names.includes(from)) return { revision, store: names.indexOf(from) }
-  throw new TrivetError('invalid-request', `The backup has no store ${from}; it has ${names.join(', ')}`, {
-    field: 'from',
-  })
+  const storeNames = stores.map((store) => String(store?.name))
+  if (storeNames.includes(storeName)) return { revision, store: storeNames.indexOf(storeName) }
+  throw new TrivetError(
+    'invalid-request',
+    `The backup has no store ${storeName}; it has ${storeNames.join(', ')}`,
+    {
+      field: 'from',
+    },
+  )
 }
 
-function precedes(one: Uint8Array, other: Uint8Array): boolean {
-  let at = 0
-  while (at < one.length && one[at] === other[at]) at += 1
-  return (one[at] ?? -1) < (other[at] ?? -1)
+function sortsBefore(one: Uint8Array, other: Uint8Array): boolean {
+  let offset = 0
+  while (offset < one.length && one[offset] === other[offset]) offset += 1
+  return (one[offset] ?? -1) < (other[offset] ?? -1)
 }
 
 async function* chunksOf(source: BackupSource): AsyncGenerator<Uint8Array, void> {
@@ -80,22 +84,22 @@ async function* chunksOf(source: BackupSource): AsyncGenerator<Uint8Array, void>
   else if (typeof source?.arrayBuffer !== 'function' || source.size === undefined)
     throw new TypeError('A backup must be a Blob, a Uint8Array, or a function that opens a stream')
   else
-    for (let at = 0; at < source.size; at += readChunkBytes)
-      yield new Uint8Array(await source.slice(at, at + readChunkBytes).arrayBuffer())
+    for (let offset = 0; offset < source.size; offset += readChunkBytes)
+      yield new Uint8Array(await source.slice(offset, offset + readChunkBytes).arrayBuffer())
 }
 
 let crcTable: Int32Array | undefined
 
 /** The CRC-32 of zlib, which browsers do not offer. */
-function crc32(bytes: Uint8Array, previous = 0): number {
+function crc32(bytes: Uint8Array, previousChecksum = 0): number {
   crcTable ??= Int32Array.from({ length: 256 }, (_, byte) => {
     let checksum = byte
     for (let bit = 0; bit < 8; bit++) checksum = (checksum >>> 1) ^ (checksum & 1 ? 0xedb88320 : 0)
     return checksum
   })
   const table = crcTable
-  let checksum = ~previous
-  for (let at = 0; at < bytes.length; at++)
-    checksum = (checksum >>> 8) ^ (table[(checksum ^ (bytes[at] ?? 0)) & 255] ?? 0)
+  let checksum = ~previousChecksum
+  for (let offset = 0; offset < bytes.length; offset++)
+    checksum = (checksum >>> 8) ^ (table[(checksum ^ (bytes[offset] ?? 0)) & 255] ?? 0)
   return ~checksum >>> 0
 }

@@ -7,7 +7,7 @@ export const noCounts: UndoCounts = { created: 0, overwritten: 0, deleted: 0, un
 
 const countFieldByAction = { create: 'created', overwrite: 'overwritten', delete: 'deleted' } as const
 
-export function addPage(counts: UndoCounts, { keys, unchanged }: UndoPage): UndoCounts {
+export function addPageToCounts(counts: UndoCounts, { keys, unchanged }: UndoPage): UndoCounts {
   const totalCounts = { ...counts, unchanged: counts.unchanged + unchanged, skipped: { ...counts.skipped } }
   for (const { action, reason = 'changed' } of keys) {
     if (action === 'skip') totalCounts.skipped[reason] = (totalCounts.skipped[reason] ?? 0) + 1

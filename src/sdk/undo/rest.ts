@@ -6,28 +6,28 @@ import { RestoredKeys, RevertedKeys } from '../../protocol/undo.ts'
 import { pack } from '../transport/codec.ts'
 import { queryString, storePath } from '../transport/paths.ts'
 import type { Requester } from '../transport/requester.ts'
-import { clusterTimeAgo, readAs } from '../transport/responses.ts'
+import { clusterTimeAgo, parseResponseAs } from '../transport/responses.ts'
 import type { Effect } from '../transport/retry-rules.ts'
 import type { UndoBackend } from './types.ts'
 
 export function restUndo(requester: Requester): UndoBackend {
   return {
-    async timeAgo(_store, ms, { signal }) {
+    async timeAgo(_store, agoMs, { signal }) {
       const response = await requester.send({ method: 'GET', path: '/v1/me', effect: 'none', signal })
-      return clusterTimeAgo(readAs(response, Me), ms)
+      return clusterTimeAgo(parseResponseAs(response, Me), agoMs)
     },
     async revert(store, query, { signal }) {
       const response = await requester.send({ ...postRequest(`${storePath(store)}/revert`, query), signal })
-      return readAs(response, RevertedKeys, !query.dryRun)
+      return parseResponseAs(response, RevertedKeys, !query.dryRun)
     },
     async restore(store, { keys, ...query }, { signal }) {
-      const content = { headers: { 'Content-Type': msgpackType }, body: pack({ keys }) }
+      const bodyWithHeaders = { headers: { 'Content-Type': msgpackType }, body: pack({ keys }) }
       const response = await requester.send({
         ...postRequest(`${storePath(store)}/restore`, query),
-        ...content,
+        ...bodyWithHeaders,
         signal,
       })
-      return readAs(response, RestoredKeys, !query.dryRun)
+      return parseResponseAs(response, RestoredKeys, !query.dryRun)
     },
   }
 }

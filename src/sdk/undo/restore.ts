@@ -5,7 +5,7 @@ import { operationLimits } from '../../protocol/rest.ts'
 import { checkUnicode } from '../operations.ts'
 import { checkStoreName } from '../transport/paths.ts'
 import { readBackup } from './backup-reader.ts'
-import { addPage, noCounts, writtenKeyCountOf } from './counts.ts'
+import { addPageToCounts, noCounts, writtenKeyCountOf } from './counts.ts'
 import type { BackupKey, BackupSource, RestoreOptions, UndoBackend, UndoCounts } from './types.ts'
 
 export async function restore(
@@ -48,7 +48,7 @@ export async function restore(
       return sendKeys(keys.slice(keys.length >> 1), backupRevision)
     }
     if ('cursor' in page) cursor = page.cursor
-    counts = addPage(counts, page)
+    counts = addPageToCounts(counts, page)
     await onProgress?.(page.keys, counts)
   }
 
@@ -64,8 +64,8 @@ export async function restore(
   for await (const { keys, revision } of readBackup(source, { from, prefix, signal })) {
     if (revision !== verifiedRevision)
       throw new TrivetError('invalid-request', 'The backup must not change while it is restored')
-    for (let at = 0; at < keys.length; at += operationLimits.operations)
-      await sendKeys(keys.slice(at, at + operationLimits.operations), revision)
+    for (let firstKeyIndex = 0; firstKeyIndex < keys.length; firstKeyIndex += operationLimits.operations)
+      await sendKeys(keys.slice(firstKeyIndex, firstKeyIndex + operationLimits.operations), revision)
     remainingKeyCount -= keys.length
     if (remainingKeyCount === 0) break
   }

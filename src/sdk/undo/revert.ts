@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { formatPoint, resolvePoint } from '../history.ts'
 import { checkUnicode } from '../operations.ts'
-import { addPage, noCounts } from './counts.ts'
+import { addPageToCounts, noCounts } from './counts.ts'
 import type { RevertOptions, RevertResult, UndoBackend } from './types.ts'
 
 export async function revert(
@@ -30,7 +30,7 @@ export async function revert(
   let counts = noCounts
   for (let cursor: string | undefined; ; ) {
     const page = await backend.revert(store, { ...query, cursor }, { signal })
-    counts = addPage(counts, page)
+    counts = addPageToCounts(counts, page)
     await onProgress?.(page.keys, counts)
     if (page.cursor === undefined) return { to: page.to, asOf: page.asOf, ...counts }
     cursor = page.cursor

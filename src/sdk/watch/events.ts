@@ -1,10 +1,10 @@
 // Reads the server-sent events of a watch, and checks their shape.
 
-import { withReaders } from '../entry.ts'
-import { expiryOf, fromBase64 } from '../results.ts'
+import { withValueReaders } from '../entry.ts'
+import { fromBase64, readExpiryField } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
-import { date, type Fields, number, optional, string } from '../transport/responses.ts'
-import { markLast, progressEvent, type StreamEvent } from './revision-ends.ts'
+import { type Fields, readDate, readInteger, readOptional, readString } from '../transport/responses.ts'
+import { markAsLastOfRevision, progressEvent, type StreamEvent } from './revision-ends.ts'
 
 /**
  * Converts a server-sent event. Returns undefined for an unknown type, because newer servers may have more
@@ -13,30 +13,30 @@ import { markLast, progressEvent, type StreamEvent } from './revision-ends.ts'
 export function readWatchEvent({ event, data, id }: ServerSentEvent): StreamEvent | undefined {
   switch (event) {
     case 'set': {
-      const body = fieldsOf(data)
-      const change = withReaders({
+      const body = parseEventData(data)
+      const change = withValueReaders({
         type: event,
-        key: string(body, 'key'),
-        value: fromBase64(string(body, 'value')),
-        revision: number(body, 'revision'),
-        contentType: string(body, 'contentType'),
-        ...expiryOf(body),
+        key: readString(body, 'key'),
+        value: fromBase64(readString(body, 'value')),
+        revision: readInteger(body, 'revision'),
+        contentType: readString(body, 'contentType'),
+        ...readExpiryField(body),
         ...timeAndAuthorOf(body),
         ...(id === undefined ? {} : { id }),
       })
-      return endsRevision(body, id) ? markLast(change) : change
+      return endsRevision(body, id) ? markAsLastOfRevision(change) : change
     }
     case 'delete':
     case 'expire': {
-      const body = fieldsOf(data)
+      const body = parseEventData(data)
       const change = {
         type: event,
-        key: string(body, 'key'),
-        revision: number(body, 'revision'),
+        key: readString(body, 'key'),
+        revision: readInteger(body, 'revision'),
         id: requireId(event, id),
         ...timeAndAuthorOf(body),
       }
-      return endsRevision(body, id) ? markLast(change) : change
+      return endsRevision(body, id) ? markAsLastOfRevision(change) : change
     }
     case 'progress':
       return progressEvent(Number.parseInt(requireId(event, id), 10))
@@ -56,8 +56,8 @@ function endsRevision(body: Fields, id: string | undefined): boolean {
 
 function timeAndAuthorOf(body: Fields): { readonly time?: Date; readonly by?: string } {
   return {
-    ...optional(body, 'time', date),
-    ...optional(body, 'by', string),
+    ...readOptional(body, 'time', readDate),
+    ...readOptional(body, 'by', readString),
   }
 }
 
@@ -66,7 +66,7 @@ function requireId(event: string, id: string | undefined): string {
   return id
 }
 
-function fieldsOf(data: string): Fields {
+function parseEventData(data: string): Fields {
   const parsed: unknown = JSON.parse(data)
   if (typeof parsed !== 'object' || parsed === null) throw new Error('an event has no fields')
   return parsed as Fields

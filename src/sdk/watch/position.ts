@@ -18,17 +18,17 @@ export function formatPosition({ revision, n }: WatchPosition): string {
   return n === undefined ? String(revision) : `${revision}.${n}`
 }
 
-export function isAfter(one: WatchPosition, other: WatchPosition): boolean {
+export function isPositionAfter(one: WatchPosition, other: WatchPosition): boolean {
   if (one.revision !== other.revision) return one.revision > other.revision
   return (one.n ?? Number.POSITIVE_INFINITY) > (other.n ?? Number.POSITIVE_INFINITY)
 }
 
 /** Returns the earliest position. Undefined if the list is empty, or if any position is undefined. */
-export function earliest(positions: readonly (WatchPosition | undefined)[]): WatchPosition | undefined {
+export function earliestOf(positions: readonly (WatchPosition | undefined)[]): WatchPosition | undefined {
   let earliestPosition = positions[0]
   for (const position of positions) {
     if (position === undefined || earliestPosition === undefined) return undefined
-    if (isAfter(earliestPosition, position)) earliestPosition = position
+    if (isPositionAfter(earliestPosition, position)) earliestPosition = position
   }
   return earliestPosition
 }

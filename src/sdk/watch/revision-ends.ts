@@ -4,13 +4,13 @@
 // watch's keys. So a change without the flag is deferred until the stream's next event shows whether this
 // watch has more changes in that revision.
 
-import { withReaders } from '../entry.ts'
+import { withValueReaders } from '../entry.ts'
 import type { WatchEvent } from '../types.ts'
 
 /** The events that a node sends. Only the client creates a `reset`. */
 export type StreamEvent = Exclude<WatchEvent, { readonly type: 'reset' }>
 
-type Delivery = {
+type DeliveryOptions = {
   /** Whether the event is for this watch. */
   readonly isWanted: boolean
   /**
@@ -20,24 +20,24 @@ type Delivery = {
   readonly reportsRevisionEnds: boolean
 }
 
-const lastProperty = { value: true, writable: true, configurable: true }
+const lastFlagDescriptor = { value: true, writable: true, configurable: true }
 
 /**
  * Sets `last` and returns the event. The property is not enumerable, so it does not affect how events compare
  * or serialize.
  */
-export function markLast<Event extends object>(event: Event): Event {
-  return Object.defineProperty(event, 'last', lastProperty)
+export function markAsLastOfRevision<Event extends object>(event: Event): Event {
+  return Object.defineProperty(event, 'last', lastFlagDescriptor)
 }
 
 export function progressEvent(revision: number): Extract<WatchEvent, { readonly type: 'progress' }> {
-  return markLast({ type: 'progress', revision, id: String(revision) })
+  return markAsLastOfRevision({ type: 'progress', revision, id: String(revision) })
 }
 
-export class RevisionEnds {
+export class RevisionEndMarker {
   readonly #emit: (event: WatchEvent) => void
   /** The revision of which the watch has received some changes, but not yet the end. */
-  #openRevision: number | undefined
+  #unfinishedRevision: number | undefined
   #deferredChange: StreamEvent | undefined
 
   constructor(emit: (event: WatchEvent) => void) {
@@ -48,29 +48,29 @@ export class RevisionEnds {
    * Passes one event of the stream to the watch, at once or after a delay. The caller must pass every event
    * once and in order, including those for other watches, but not the keys of a snapshot.
    */
-  process(event: StreamEvent, { isWanted, reportsRevisionEnds }: Delivery): void {
-    const openRevision = this.#openRevision
+  process(event: StreamEvent, { isWanted, reportsRevisionEnds }: DeliveryOptions): void {
+    const unfinishedRevision = this.#unfinishedRevision
     const isProgress = event.type === 'progress'
     if (
-      openRevision !== undefined &&
-      (isProgress || event.revision > openRevision || (!isWanted && event.last === true))
+      unfinishedRevision !== undefined &&
+      (isProgress || event.revision > unfinishedRevision || (!isWanted && event.last === true))
     ) {
       const deferredChange = this.#deferredChange
       this.#deferredChange = undefined
-      this.#openRevision = undefined
+      this.#unfinishedRevision = undefined
       // `last` is set on a copy, because the other watches of this stream have the same event object, and for
       // them it may not be the last.
       if (deferredChange !== undefined)
         this.#emit(
-          markLast(
-            deferredChange.type === 'set' ? withReaders({ ...deferredChange }) : { ...deferredChange },
+          markAsLastOfRevision(
+            deferredChange.type === 'set' ? withValueReaders({ ...deferredChange }) : { ...deferredChange },
           ),
         )
-      else if (!isProgress) this.#emit(progressEvent(openRevision))
+      else if (!isProgress) this.#emit(progressEvent(unfinishedRevision))
     }
     if (!isWanted) return
     this.flush()
-    if (event.last !== true) this.#openRevision = event.revision
+    if (event.last !== true) this.#unfinishedRevision = event.revision
     if (event.last !== true && reportsRevisionEnds) this.#deferredChange = event
     else this.#emit(event)
   }
@@ -82,6 +82,6 @@ export class RevisionEnds {
   flush(): void {
     if (this.#deferredChange !== undefined) this.#emit(this.#deferredChange)
     this.#deferredChange = undefined
-    this.#openRevision = undefined
+    this.#unfinishedRevision = undefined
   }
 }

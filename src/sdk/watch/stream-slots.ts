@@ -10,7 +10,7 @@ import { isBrowser } from '../runtime.ts'
 const maxStreamsPerEndpoint = 4
 
 type LockManager = {
-  request(name: string, options: { ifAvailable: true }, use: (lock: unknown) => unknown): Promise<unknown>
+  request(name: string, options: { ifAvailable: true }, onLock: (lock: unknown) => unknown): Promise<unknown>
 }
 
 const freeNothing = (): void => {}
@@ -21,20 +21,20 @@ const freeNothing = (): void => {}
  */
 export async function takeStreamSlot(endpoint: string): Promise<(() => void) | undefined> {
   // Pages that are neither on HTTPS nor on localhost have no Web Locks.
-  const locks = isBrowser
+  const lockManager = isBrowser
     ? (globalThis as { navigator?: { locks?: LockManager } }).navigator?.locks
     : undefined
-  if (locks === undefined) return freeNothing
-  for (let slot = 0; slot < maxStreamsPerEndpoint; slot += 1) {
-    const freeSlot = await tryLock(locks, `trivet stream ${slot} ${new URL(endpoint).origin}`)
+  if (lockManager === undefined) return freeNothing
+  for (let slotNumber = 0; slotNumber < maxStreamsPerEndpoint; slotNumber += 1) {
+    const freeSlot = await tryLock(lockManager, `trivet stream ${slotNumber} ${new URL(endpoint).origin}`)
     if (freeSlot !== undefined) return freeSlot
   }
   return undefined
 }
 
-function tryLock(locks: LockManager, name: string): Promise<(() => void) | undefined> {
+function tryLock(lockManager: LockManager, name: string): Promise<(() => void) | undefined> {
   return new Promise((resolve) => {
-    locks
+    lockManager
       .request(name, { ifAvailable: true }, (lock) =>
         lock === null ? resolve(undefined) : new Promise<void>((freeSlot) => resolve(freeSlot)),
       )

@@ -4,8 +4,8 @@
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
 import { sleep } from '../transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../types.ts'
-import { isAfter, parsePosition, type WatchPosition } from './position.ts'
-import { RevisionEnds, type StreamEvent } from './revision-ends.ts'
+import { isPositionAfter, parsePosition, type WatchPosition } from './position.ts'
+import { RevisionEndMarker, type StreamEvent } from './revision-ends.ts'
 
 /** The maximum number of bytes of keys and values that may wait for the reader. */
 const maxQueuedBytes = 4 * 1024 * 1024
@@ -20,7 +20,7 @@ const maxWriteWaitMs = hasIsolatedRequests ? 10_000 : Number.POSITIVE_INFINITY
 export const maxFilters = 64
 
 /** The keys of a watch: all of them when no prefix or key is given. */
-export class Filter {
+export class KeyFilter {
   readonly #prefixes: ReadonlySet<string>
   readonly #keys: ReadonlySet<string>
 
@@ -45,7 +45,7 @@ export class Filter {
     return false
   }
 
-  includes(other: Filter): boolean {
+  includes(other: KeyFilter): boolean {
     if (this.isAll) return true
     if (other.isAll) return false
     return other.parameters.every(([name, value]) =>
@@ -58,12 +58,12 @@ export class Filter {
  * Returns a filter that covers all these filters. Undefined if it would have more prefixes and keys than a
  * stream allows.
  */
-export function union(filters: readonly Filter[]): Filter | undefined {
-  if (filters.some(({ isAll }) => isAll)) return new Filter([], [])
+export function combineFilters(filters: readonly KeyFilter[]): KeyFilter | undefined {
+  if (filters.some(({ isAll }) => isAll)) return new KeyFilter([], [])
   const parameters = filters.flatMap((filter) => filter.parameters)
-  const valuesOfParameter = (wanted: 'prefix' | 'key'): string[] =>
-    parameters.filter(([name]) => name === wanted).map(([, value]) => value)
-  const combinedFilter = new Filter(valuesOfParameter('prefix'), valuesOfParameter('key'))
+  const valuesOfParameter = (parameterName: 'prefix' | 'key'): string[] =>
+    parameters.filter(([name]) => name === parameterName).map(([, value]) => value)
+  const combinedFilter = new KeyFilter(valuesOfParameter('prefix'), valuesOfParameter('key'))
   return combinedFilter.parameters.length > maxFilters ? undefined : combinedFilter
 }
 
@@ -77,7 +77,7 @@ type ServingStream = {
 }
 
 export class Subscription {
-  readonly filter: Filter
+  readonly filter: KeyFilter
   /**
    * Whether this watch may share a stream with other watches. It becomes false when a shared stream is
    * refused, as for a URL that is too long, because the next shared stream would be refused too.
@@ -96,12 +96,12 @@ export class Subscription {
    * node has sent it.
    */
   #storeId: string | undefined
-  readonly #revisionEnds = new RevisionEnds((event) => this.#push(event))
+  readonly #revisionEnds = new RevisionEndMarker((event) => this.#enqueueEvent(event))
   readonly #queue: QueuedEvent[] = []
   #queuedBytes = 0
   #failure: { readonly error: unknown } | undefined
   #isParked = false
-  #isEstablished = false
+  #hasOpenedStream = false
   #wakeReader: (() => void) | undefined
   #wakeStream: (() => void) | undefined
   #stream: ServingStream | undefined
@@ -109,10 +109,10 @@ export class Subscription {
    * Tracks the writes that the client has begun since this watch was created, because the watch must report
    * them. It has the number of those in flight, and the lowest revision of those that have finished.
    */
-  readonly #laterWrites = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
+  readonly #writesSinceCreation = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
 
   constructor({ prefix = [], key = [], from, snapshot }: WatchOptions) {
-    this.filter = new Filter([prefix].flat(), [key].flat())
+    this.filter = new KeyFilter([prefix].flat(), [key].flat())
     this.#position = from === undefined ? undefined : parsePosition(String(from))
     this.#startMode = snapshot === true ? 'snapshot' : 'now'
   }
@@ -140,7 +140,7 @@ export class Subscription {
 
   /** Whether a stream has ever been open for this watch. */
   get isEstablished(): boolean {
-    return this.#isEstablished
+    return this.#hasOpenedStream
   }
 
   /** Whether the watch was taken off its stream because its reader was too slow. */
@@ -162,7 +162,7 @@ export class Subscription {
    * since.
    */
   begin(): void {
-    if (this.#isInSnapshot) this.#push({ type: 'reset' })
+    if (this.#isInSnapshot) this.#enqueueEvent({ type: 'reset' })
     this.#isInSnapshot = false
   }
 
@@ -171,7 +171,7 @@ export class Subscription {
    * previous stream.
    */
   recordOpenStream(storeId: string | undefined): boolean {
-    this.#isEstablished = true
+    this.#hasOpenedStream = true
     if (this.#position === undefined) this.#storeId = storeId
     else this.#storeId ??= storeId
     return storeId === undefined || storeId === this.#storeId
@@ -182,12 +182,12 @@ export class Subscription {
    * even if its stream opens later.
    */
   trackWrite(write: Promise<{ readonly revision: number }>): void {
-    const laterWrites = this.#laterWrites
+    const writesSinceCreation = this.#writesSinceCreation
     const onWriteEnded = (revision: number): void => {
-      laterWrites.inFlight -= 1
-      laterWrites.minRevision = Math.min(laterWrites.minRevision, revision)
+      writesSinceCreation.inFlight -= 1
+      writesSinceCreation.minRevision = Math.min(writesSinceCreation.minRevision, revision)
     }
-    laterWrites.inFlight += 1
+    writesSinceCreation.inFlight += 1
     // A failed write has no event that the watch could miss.
     write.then(
       ({ revision }) => onWriteEnded(revision),
@@ -205,8 +205,8 @@ export class Subscription {
     const deadline = performance.now() + maxWriteWaitMs
     // Polls instead of awaiting the writes, because in Cloudflare Workers a request must not await the
     // promise of another request.
-    while (this.#laterWrites.inFlight > 0 && performance.now() < deadline) await sleep(2, undefined)
-    const startRevision = Math.min(this.#laterWrites.minRevision - 1, revision)
+    while (this.#writesSinceCreation.inFlight > 0 && performance.now() < deadline) await sleep(2, undefined)
+    const startRevision = Math.min(this.#writesSinceCreation.minRevision - 1, revision)
     this.#position = { revision: startRevision }
     return startRevision < revision
   }
@@ -220,14 +220,14 @@ export class Subscription {
     if (position === undefined) {
       if (!isWanted) return
       this.#isInSnapshot = true
-      this.#push(event)
+      this.#enqueueEvent(event)
       return
     }
-    if (this.#position !== undefined && !isAfter(position, this.#position)) {
+    if (this.#position !== undefined && !isPositionAfter(position, this.#position)) {
       // Drops an event that the reader has already got, as happens when a stream resumes from an earlier
       // position. A `progress` event at exactly the watch's position is kept, because it tells a new watch
       // that it has caught up.
-      if (event.type !== 'progress' || isAfter(this.#position, position)) return
+      if (event.type !== 'progress' || isPositionAfter(this.#position, position)) return
     }
     this.#position = position
     this.#isInSnapshot = false
@@ -240,7 +240,7 @@ export class Subscription {
     this.#startMode = 'snapshot'
     this.#isInSnapshot = false
     this.#revisionEnds.flush()
-    this.#push({ type: 'reset' })
+    this.#enqueueEvent({ type: 'reset' })
   }
 
   fail(error: unknown): void {
@@ -301,18 +301,18 @@ export class Subscription {
     this.#stream?.refresh()
   }
 
-  #push(event: WatchEvent): void {
+  #enqueueEvent(event: WatchEvent): void {
     // A new `progress` event replaces an unread `progress` event directly before it, because it reports a
     // revision that is at least as high.
     if (event.type === 'progress' && this.#queue.at(-1)?.event.type === 'progress') this.#queue.pop()
-    const bytes = bytesOf(event)
+    const bytes = estimateEventBytes(event)
     this.#queue.push({ event, bytes })
     this.#queuedBytes += bytes
     this.#wakeReader?.()
   }
 }
 
-function bytesOf(event: WatchEvent): number {
+function estimateEventBytes(event: WatchEvent): number {
   switch (event.type) {
     case 'set':
       return 200 + event.key.length + event.value.length

@@ -2,7 +2,7 @@
 // view.
 
 import type { Entry, WatchEvent } from '../types.ts'
-import { markLast, progressEvent } from './revision-ends.ts'
+import { markAsLastOfRevision, progressEvent } from './revision-ends.ts'
 
 type SetEvent = Extract<WatchEvent, { readonly type: 'set' }>
 
@@ -47,7 +47,7 @@ async function* convertEvents<T>(
         const decodedEntry = await decode(event)
         typedEvent = decodedEntry && { ...event, key, value: decodedEntry.value }
       } else typedEvent = { ...event, key }
-      if (typedEvent !== undefined) yield event.last === true ? markLast(typedEvent) : typedEvent
+      if (typedEvent !== undefined) yield event.last === true ? markAsLastOfRevision(typedEvent) : typedEvent
       else if (event.last === true) yield progressEvent(event.revision)
     }
   } finally {

@@ -17,11 +17,11 @@ import type { HttpResponse } from '../transport/retry-rules.ts'
 import { sleep } from '../transport/sleep.ts'
 import type { WatchEvent, WatchOptions } from '../types.ts'
 import { readWatchEvent } from './events.ts'
-import { earliest, formatPosition, isAfter, parsePosition, type WatchPosition } from './position.ts'
+import { earliestOf, formatPosition, isPositionAfter, parsePosition, type WatchPosition } from './position.ts'
 import type { StreamEvent } from './revision-ends.ts'
 import { SnapshotTimeSlice } from './snapshot-time-slice.ts'
 import { takeStreamSlot } from './stream-slots.ts'
-import { type Filter, Subscription, union } from './subscription.ts'
+import { combineFilters, type KeyFilter, Subscription } from './subscription.ts'
 
 /**
  * If a stream is silent for this long, the client reopens it at another node, so that a watch resumes within
@@ -73,7 +73,7 @@ export class StoreWatcher {
   ): AsyncGenerator<WatchEvent, void, undefined> {
     const subscription = new Subscription(options)
     onBegin?.(() => subscription.refresh())
-    const events = this.#events(subscription, options.signal)
+    const events = this.#yieldEvents(subscription, options.signal)
     // Starts the generator, which opens the stream, and discards the dummy event that it yields first. That
     // step cannot fail. Once the generator has started, leaving the loop runs its `finally` block, which ends
     // the watch.
@@ -89,42 +89,42 @@ export class StoreWatcher {
     for (const subscription of this.#startingWatches) subscription.trackWrite(write)
   }
 
-  async *#events(
+  async *#yieldEvents(
     subscription: Subscription,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<WatchEvent, void, undefined> {
-    const leave = (): void => {
+    const endWatch = (): void => {
       this.#startingWatches.delete(subscription)
       subscription.leave()
     }
     if (signal?.aborted !== true) {
       if (subscription.startsNow) this.#startingWatches.add(subscription)
-      this.#start(subscription)
+      this.#openOwnStream(subscription)
     }
     // An abort ends the watch at once. The `finally` block below is not enough for that, because it runs only
     // when the application asks for the next event.
-    signal?.addEventListener('abort', leave, { once: true })
+    signal?.addEventListener('abort', endWatch, { once: true })
     try {
       yield placeholderEvent
       for (;;) {
         // A watch is taken off a shared stream (parked) if the application reads too slowly. It gets a new
         // stream once the application has read all queued events.
-        if (subscription.isParked && subscription.isDrained) this.#start(subscription)
+        if (subscription.isParked && subscription.isDrained) this.#openOwnStream(subscription)
         const event = await subscription.next(signal)
         if ('revision' in event) this.#onRevision?.(event.revision)
         yield event
       }
     } finally {
-      signal?.removeEventListener('abort', leave)
-      leave()
+      signal?.removeEventListener('abort', endWatch)
+      endWatch()
     }
   }
 
-  #start(subscription: Subscription): void {
+  #openOwnStream(subscription: Subscription): void {
     const connection = new WatchConnection(this.#store, this.#opener, {
       onStarted: (watch) => this.#startingWatches.delete(watch),
-      onCaughtUp: (caughtUp) => this.#mergeStream(caughtUp),
-      restartAlone: (watch) => this.#start(watch),
+      onCaughtUp: (caughtUpConnection) => this.#mergeStream(caughtUpConnection),
+      restartAlone: (watch) => this.#openOwnStream(watch),
     })
     if (!hasIsolatedRequests) this.#connections.add(connection)
     connection.adopt(subscription)
@@ -141,8 +141,8 @@ export class StoreWatcher {
         otherConnection === connection ||
         !otherConnection.mayShare ||
         !connection.mayShare ||
-        otherConnection.caller !== connection.caller ||
-        union([...connection.filters, ...otherConnection.filters]) === undefined
+        otherConnection.secretIdentity !== connection.secretIdentity ||
+        combineFilters([...connection.filters, ...otherConnection.filters]) === undefined
       )
         continue
       for (const subscription of connection.release()) otherConnection.adopt(subscription)
@@ -179,14 +179,14 @@ class WatchConnection {
    * Identifies the secret with which the current stream was opened. Streams are merged only if they have the
    * same secret, because a watch must not get events through another token's grants.
    */
-  caller: object | undefined
+  secretIdentity: object | undefined
   readonly #store: string
   readonly #opener: StreamOpener
   readonly #deps: ConnectionDependencies
   readonly #subscriptions = new Set<Subscription>()
   #requestAborter = new AbortController()
   /** The filter of the current request; undefined before the first request. */
-  #requestFilter: Filter | undefined
+  #requestFilter: KeyFilter | undefined
   /** The position that the current stream has reached. */
   #position: WatchPosition | undefined
   /**
@@ -202,7 +202,7 @@ class WatchConnection {
     this.#deps = deps
   }
 
-  get filters(): readonly Filter[] {
+  get filters(): readonly KeyFilter[] {
     return [...this.#subscriptions].map(({ filter }) => filter)
   }
 
@@ -215,7 +215,7 @@ class WatchConnection {
   adopt(subscription: Subscription): void {
     this.#subscriptions.add(subscription)
     subscription.attachTo({
-      leave: () => this.#drop(subscription),
+      leave: () => this.#removeSubscription(subscription),
       refresh: () => {
         if (this.#isCaughtUp) this.#reopen()
       },
@@ -223,7 +223,7 @@ class WatchConnection {
     if (this.#requestFilter === undefined) return
     const { position } = subscription
     const needsEarlierEvents =
-      position === undefined || this.#position === undefined || isAfter(this.#position, position)
+      position === undefined || this.#position === undefined || isPositionAfter(this.#position, position)
     if (needsEarlierEvents || !this.#requestFilter.includes(subscription.filter)) this.#reopen()
   }
 
@@ -241,17 +241,17 @@ class WatchConnection {
       let response: HttpResponse | undefined
       let freeSlot: (() => void) | undefined
       try {
-        response = await this.#open()
+        response = await this.#openStream()
         freeSlot = await takeStreamSlot(response.endpoint)
-        const endReason = await this.#read(response, { staysOpen: freeSlot !== undefined })
+        const endReason = await this.#readStream(response, { staysOpen: freeSlot !== undefined })
         if (endReason === 'polled') await sleep(pollIntervalMs, this.#requestAborter.signal)
         if (endReason !== 'broken') continue
       } catch (error) {
         if (this.#requestAborter.signal.aborted) continue
         if (this.#isAheadOfCluster(error)) this.#onCompacted()
         else if (!this.#shouldResume(error)) {
-          if (response === undefined && this.#isShared) this.#splitIntoOwnStreams(error)
-          else this.#fail(error)
+          if (response === undefined && this.#isRequestShared) this.#splitIntoOwnStreams(error)
+          else this.#failAllWatches(error)
           return
         }
       } finally {
@@ -264,14 +264,14 @@ class WatchConnection {
     }
   }
 
-  async #open(): Promise<HttpResponse> {
+  async #openStream(): Promise<HttpResponse> {
     this.#requestAborter = new AbortController()
-    const filter = union(this.filters)
+    const filter = combineFilters(this.filters)
     if (filter === undefined) throw new Error('The watches of one stream have too many filters')
     for (const subscription of this.#subscriptions) subscription.begin()
     const onlySubscription = this.#onlySubscription
     const positions = [...this.#subscriptions].map(({ position }) => position)
-    const position = earliest(positions)
+    const position = earliestOf(positions)
     this.#requestFilter = filter
     this.#position = undefined
     this.#isCaughtUp = false
@@ -290,7 +290,7 @@ class WatchConnection {
       streams: true,
       signal: this.#requestAborter.signal,
     })
-    this.caller = response.caller
+    this.secretIdentity = response.secretIdentity
     const storeId = response.headers.get(fieldNames.storeId) ?? undefined
     let wasStoreRecreated = false
     for (const subscription of this.#subscriptions) {
@@ -319,7 +319,7 @@ class WatchConnection {
    * - `polled`: the stream has caught up, and the browser has no connection to keep it open.
    * - `broken`: the connection has ended, or the node is stopping.
    */
-  async #read(
+  async #readStream(
     { stream, endpoint, headers }: HttpResponse,
     { staysOpen }: { readonly staysOpen: boolean },
   ): Promise<'reopen' | 'polled' | 'broken'> {
@@ -375,12 +375,12 @@ class WatchConnection {
   }
 
   #deliver(event: ServerSentEvent, reportsRevisionEnds: boolean): void {
-    const { parsed, position } = parseEvent(event)
-    if (parsed === undefined) return
+    const { parsed: parsedEvent, position } = parseEvent(event)
+    if (parsedEvent === undefined) return
     for (const subscription of this.#subscriptions)
-      subscription.deliver(parsed, position, reportsRevisionEnds)
+      subscription.deliver(parsedEvent, position, reportsRevisionEnds)
     if (position !== undefined) this.#position = position
-    if (parsed.type !== 'progress') return
+    if (parsedEvent.type !== 'progress') return
     this.#isCaughtUp = true
     this.#deps.onCaughtUp(this)
   }
@@ -422,7 +422,7 @@ class WatchConnection {
     }
   }
 
-  #fail(error: unknown): void {
+  #failAllWatches(error: unknown): void {
     for (const subscription of this.#subscriptions) {
       subscription.fail(error)
       this.#deps.onStarted(subscription)
@@ -430,7 +430,7 @@ class WatchConnection {
     this.#subscriptions.clear()
   }
 
-  #drop(subscription: Subscription): void {
+  #removeSubscription(subscription: Subscription): void {
     this.#subscriptions.delete(subscription)
     if (this.#subscriptions.size === 0) this.#requestAborter.abort(reopenReason)
   }
@@ -443,7 +443,7 @@ class WatchConnection {
    * Whether the current request covers the keys of more than one watch. That stays true even if all but one
    * of those watches have left since the request was sent.
    */
-  get #isShared(): boolean {
+  get #isRequestShared(): boolean {
     return (
       this.#requestFilter !== undefined &&
       this.#onlySubscription?.filter.includes(this.#requestFilter) !== true
@@ -459,9 +459,9 @@ class WatchConnection {
    * stream had reached that position, so the cluster must have been lost and bootstrapped again.
    */
   #isAheadOfCluster(error: unknown): boolean {
-    const isRefused =
+    const isPositionRefused =
       error instanceof TrivetError && error.code === 'invalid-request' && error.field === 'from'
-    return isRefused && [...this.#subscriptions].every(({ isEstablished }) => isEstablished)
+    return isPositionRefused && [...this.#subscriptions].every(({ isEstablished }) => isEstablished)
   }
 
   #shouldResume(error: unknown): boolean {

@@ -8,7 +8,7 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 
 import { fileSource } from '../../../src/cli/import/file-source.ts'
-import { type Format, Losses, type Row } from '../../../src/cli/import/rows.ts'
+import { type Format, ImportLosses, type ImportRow } from '../../../src/cli/import/rows.ts'
 
 /** Reads a file that arrives in chunks of `size` bytes. */
 async function read(file: string | Buffer, format?: Format, size = 5) {
@@ -16,9 +16,9 @@ async function read(file: string | Buffer, format?: Format, size = 5) {
   const chunks = async function* () {
     for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
   }
-  const losses = new Losses()
+  const losses = new ImportLosses()
   const source = await fileSource({ path: '-', stats: undefined, read: chunks }, { format }, losses, Date.now)
-  const rows: Row[] = []
+  const rows: ImportRow[] = []
   for await (const group of source.rows) rows.push(...group)
   return { format: source.format, rows, losses }
 }

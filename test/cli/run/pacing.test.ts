@@ -1,13 +1,13 @@
 // Tests in virtual time when `trivet run` reacts to changes under `--debounce` and `--jitter`.
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { debounceWithJitter, type Pacing } from '../../../src/cli/run/pacing.ts'
+import { type DebounceOptions, debounceWithJitter } from '../../../src/cli/run/pacing.ts'
 
 beforeEach(() => void vi.useFakeTimers({ now: 0 }))
 afterEach(() => void vi.useRealTimers())
 
 /** Simulates changes at the given times, and returns the times of the reactions. */
-function reactions(pacing: Pacing, changes: readonly number[]): readonly number[] {
+function reactions(pacing: DebounceOptions, changes: readonly number[]): readonly number[] {
   const times: number[] = []
   const onChange = debounceWithJitter(() => times.push(Date.now()), pacing)
   for (const time of changes) setTimeout(onChange, time)

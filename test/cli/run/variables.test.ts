@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { variablesOf } from '../../../src/cli/run/variables.ts'
-import { withReaders } from '../../../src/sdk/entry.ts'
+import { withValueReaders } from '../../../src/sdk/entry.ts'
 
 function variables(
   values: Record<string, string | Buffer>,
@@ -14,7 +14,7 @@ function variables(
     ([name, value]) =>
       [
         name,
-        withReaders({
+        withValueReaders({
           key: `p/${name}`,
           value: new Uint8Array(Buffer.from(value)),
           contentType,
@@ -43,8 +43,8 @@ it('trivet run skips and reports keys that are not valid environment variable na
 })
 
 it('distinguishes a JSON null from the text "null"', () => {
-  expect(variables({ A: 'null', B: '"null"' }, 'application/json').nulls).toEqual(['p/A'])
-  expect(variables({ A: 'null' }).nulls).toEqual([])
+  expect(variables({ A: 'null', B: '"null"' }, 'application/json').nullKeys).toEqual(['p/A'])
+  expect(variables({ A: 'null' }).nullKeys).toEqual([])
 })
 
 it.each([

@@ -2,8 +2,8 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { TrivetError } from '../../../src/sdk/index.ts'
-import { FirstLoad } from '../../../src/sdk/mirror/first-load.ts'
-import { Reporter } from '../../../src/sdk/recovery.ts'
+import { FirstLoadMonitor } from '../../../src/sdk/mirror/first-load.ts'
+import { ErrorReporter } from '../../../src/sdk/recovery.ts'
 
 it('a mirror retries its initial load after a timeout only if its own process was too busy to read the response', () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
@@ -16,7 +16,10 @@ it('a mirror retries its initial load after a timeout only if its own process wa
     clock.mockReturnValue(time)
     vi.advanceTimersToNextTimer()
   }
-  const load = new FirstLoad({ subject: '', wait: undefined, timeoutMs: 5000 }, new Reporter('', undefined))
+  const load = new FirstLoadMonitor(
+    { subject: '', wait: undefined, timeoutMs: 5000 },
+    new ErrorReporter('', undefined),
+  )
   const timeout = new TrivetError('deadline-exceeded', 'no response')
   runTimerAt(5000)
   expect(load.continuesAfter(timeout)).toBe(true)

@@ -7,9 +7,9 @@ import { promisify } from 'node:util'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import {
   cancellationOf,
+  createFetchExchange,
   type Exchange,
   type ExchangeRequest,
-  exchangeBy,
 } from '../../../src/sdk/transport/exchange.ts'
 import { defaultExchange } from '../../../src/sdk/transport/global-exchange.ts'
 
@@ -49,7 +49,7 @@ function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
 }
 
 const exchanges: Readonly<Record<string, Exchange>> = {
-  'by fetch': exchangeBy((url, init) => fetch(url, init)),
+  'by fetch': createFetchExchange((url, init) => fetch(url, init)),
   'by the dispatcher of Node': defaultExchange,
 }
 
@@ -124,7 +124,7 @@ describe('an HTTP request of a client without the option fetch', () => {
       response.end(headers['sec-fetch-mode'] ?? 'dispatcher'),
     )
     const exchanges = await Promise.all(
-      [exchangeBy(fetch), defaultExchange].map((exchange) => exchange(`${url}/`, request())),
+      [createFetchExchange(fetch), defaultExchange].map((exchange) => exchange(`${url}/`, request())),
     )
     expect(exchanges.map(({ body }) => Buffer.from(body).toString())).toEqual(['cors', 'dispatcher'])
   })

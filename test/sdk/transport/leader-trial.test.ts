@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
-import { LeaderTrial } from '../../../src/sdk/transport/leader-trial.ts'
+import { LeaderLatencyTrial } from '../../../src/sdk/transport/leader-trial.ts'
 
 /** Simulates sequential reads. Each read takes the latency of the endpoint that the trial chooses. */
 class Reader {
-  readonly trial = new LeaderTrial()
+  readonly trial = new LeaderLatencyTrial()
   now = 5000
 
   /** Makes `count` reads, and returns how many of them went to the leader. */

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import * as Type from '../../../src/protocol/json-schema.ts'
-import { date, readBySchema } from '../../../src/sdk/transport/responses.ts'
+import { readBySchema, readDate } from '../../../src/sdk/transport/responses.ts'
 
 const Row = Type.Object({ kind: Type.Enum(['a', 'b']), time: Type.Optional(Type.String()) })
 
@@ -30,7 +30,7 @@ it('the response parser drops unknown fields at any depth, and optional fields t
 it('the response parser applies a converter, such as text to Date, to every field of a given name at any depth', () => {
   const row = { kind: 'b', time: '2027-01-31T12:00:00.000Z' }
   const converted = { kind: 'b', time: new Date(row.time) }
-  expect(readBySchema(Page, { ...page, rows: [row], last: row }, { time: date })).toStrictEqual({
+  expect(readBySchema(Page, { ...page, rows: [row], last: row }, { time: readDate })).toStrictEqual({
     ...page,
     rows: [converted],
     last: converted,

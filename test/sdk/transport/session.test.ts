@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import { KeyPerWrite, type WriteId, WriteSession } from '../../../src/sdk/transport/session.ts'
+import { IdempotencyKeyPerWrite, type WriteId, WriteSession } from '../../../src/sdk/transport/session.ts'
 
 function deadlineIn(milliseconds = 5000): { readonly deadline: number } {
   return { deadline: performance.now() + milliseconds }
@@ -126,7 +126,7 @@ it('a write fails with the error that kept the session from opening', async () =
 })
 
 it('a client that uses idempotency keys instead of a session gives each write its own key, the same for every attempt', async () => {
-  const keys = new KeyPerWrite()
+  const keys = new IdempotencyKeyPerWrite()
   const one = await keys.take()
   const other = await keys.take()
   expect(one.header()).toEqual(['Idempotency-Key', expect.stringMatching(/^[0-9a-f]{32}$/)])
