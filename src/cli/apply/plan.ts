@@ -188,7 +188,10 @@ export async function keysChangedSincePlan(plan: Plan, commitRevision?: number):
       const expectedRevision =
         expectedRevisions.get(metadata.key) ?? (prune && !isLeasedOrLock(metadata) ? 0 : metadata.revision)
       expectedRevisions.delete(metadata.key)
-      if (metadata.revision !== expectedRevision && metadata.revision < (commitRevision ?? Number.POSITIVE_INFINITY))
+      if (
+        metadata.revision !== expectedRevision &&
+        metadata.revision < (commitRevision ?? Number.POSITIVE_INFINITY)
+      )
         changedKeys.push(metadata.key)
     }
   }

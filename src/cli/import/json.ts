@@ -23,10 +23,13 @@ export async function jsonSource(
   now: ClusterClock,
 ): Promise<ImportSource> {
   let sampledBytes = 0
-  const { peekedItems: firstRecords, wholeStream: allRecords } = await peek(jsonRecords(chunks), (records) => {
-    for (const record of records) sampledBytes += record.bytes.length
-    return sampledBytes >= sampleBytes
-  })
+  const { peekedItems: firstRecords, wholeStream: allRecords } = await peek(
+    jsonRecords(chunks),
+    (records) => {
+      for (const record of records) sampledBytes += record.bytes.length
+      return sampledBytes >= sampleBytes
+    },
+  )
   const format = givenFormat ?? detectFormat(firstRecords.flat())
   const reader = recordReaders[format](losses, now)
   async function* rows(): AsyncGenerator<readonly ImportRow[]> {

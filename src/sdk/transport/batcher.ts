@@ -168,8 +168,7 @@ export class Batcher {
     if (firstAttempt === undefined) return
     try {
       const { request } = firstAttempt.call
-      const singleRequest =
-        sendableAttempts.length === 1 ? request.buildSingleRequest(request.operation) : undefined
+      const singleRequest = sendableAttempts.length === 1 ? request.single(request.operation) : undefined
       if (singleRequest !== undefined && !mayProxyRefuseKey(request.operation.key))
         return await this.#sendAlone(firstAttempt, singleRequest)
       const response = await this.#sendRequest(

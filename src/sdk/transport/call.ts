@@ -31,7 +31,7 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
    * The keys and ranges that a write may change. The write waits for the client's earlier writes of those
    * keys.
    */
-  readonly writeTargets?: readonly WriteTarget[] | undefined
+  readonly claims?: readonly WriteTarget[] | undefined
   /** Decides which earlier writes this write must wait for. Default: the client's own order of writes. */
   readonly order?: WriteOrdering | undefined
 }
@@ -43,7 +43,7 @@ export type OperationRequest = {
    * Builds the request that sends the operation alone. Returns undefined if the key does not fit into a URL.
    * The operation is then sent in a batch of one.
    */
-  readonly buildSingleRequest: (operation: SingleOperation) => HttpRequest | undefined
+  readonly single: (operation: SingleOperation) => HttpRequest | undefined
   /**
    * The query string for a batch with this operation. It applies to the whole batch, so only reads with the
    * same `maxStale` share a batch.
@@ -58,7 +58,7 @@ export type Call = {
   /** Undefined if the application has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
-  /** The call's place in the client's order of writes. Undefined if the request has no `writeTargets`. */
+  /** The call's place in the client's order of writes. Undefined if the request has no `claims`. */
   readonly place: PlaceInWriteOrder | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void

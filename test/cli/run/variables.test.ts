@@ -36,8 +36,8 @@ it('trivet run skips and reports keys that are not valid environment variable na
   const keys = Object.fromEntries([...names, 'job/.lock/1'].map((name) => [name, '']))
   expect(variables(keys)).toEqual({
     values: new Map(),
-    skipped: names.map((name) => `p/${name}`),
-    nulls: [],
+    skippedKeys: names.map((name) => `p/${name}`),
+    nullKeys: [],
     refusals: [],
   })
 })
