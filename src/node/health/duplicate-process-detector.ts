@@ -37,6 +37,8 @@ export class DuplicateProcessDetector {
    * reconnected since then.
    */
   readonly #nonVoters = new Map<MemberId, 'reported' | 'reconnected'>()
+  /** The commit index in the last accepted report of each non-voter. */
+  readonly #reportedCommitIndexes = new Map<MemberId, number>()
 
   constructor(options: DuplicateProcessDetectorOptions) {
     this.#options = options
@@ -66,12 +68,18 @@ export class DuplicateProcessDetector {
    * forget that leader. So each non-voter's report counts only once per connection. A restart causes one new
    * connection, but duplicate processes keep causing new ones. The first reports of all non-voters together
    * count once, so that one restart cannot reach `reportsToProveDuplicate`.
+   *
+   * A non-voter that is paused again and again also reconnects without forgetting its leader. So a further
+   * report counts only if its commit index has grown, which shows that a leader has reached the non-voter.
    */
-  onNonVoterStatus(peer: MemberId, report: LeaderReport): void {
+  onNonVoterStatus(peer: MemberId, report: LeaderReport & Pick<StatusMessage, 'commitIndex'>): void {
     const reportState = this.#nonVoters.get(peer)
     if (reportState === 'reported' || !this.#suggestsDuplicateProcess(report)) return
+    if (report.commitIndex <= (this.#reportedCommitIndexes.get(peer) ?? -1)) return
     const hasOtherNonVoterReported = reportState === undefined && this.#nonVoters.size > 0
-    if (hasOtherNonVoterReported || this.#countReport()) this.#nonVoters.set(peer, 'reported')
+    if (!hasOtherNonVoterReported && !this.#countReport()) return
+    this.#nonVoters.set(peer, 'reported')
+    this.#reportedCommitIndexes.set(peer, report.commitIndex)
   }
 
   /** Whether the report names this node as the leader of a term that this process has not led. */

@@ -44,7 +44,7 @@ function stopsAfter(
     else {
       const replica = `r${Math.floor(now / replicaConnectsEveryMs) % replicas}`
       if (now % replicaConnectsEveryMs === 0) detector.onConnected(replica)
-      detector.onNonVoterStatus(replica, report)
+      detector.onNonVoterStatus(replica, { ...report, commitIndex: now })
     }
   }
   return hasStopped

@@ -44,3 +44,24 @@ it.each([
     )
   }),
 )
+
+it(
+  'does not stop a restarted leader without a quorum whose read replica is paused and reconnects several times',
+  inVirtualTime(async () => {
+    await using cluster = await startWithReadReplica()
+    const replicaProcess = cluster.machine('r1').process
+    replicaProcess.freeze()
+    await cluster.crash('n1', 'n2')
+    await cluster.start('n1')
+    // The replica never runs for a whole election timeout, so it does not forget its leader.
+    for (let round = 0; round < 6; round++) {
+      cluster.network.breakConnection('peer-n1', 'peer-r1')
+      await delay(1100)
+      replicaProcess.thaw()
+      await delay(20)
+      replicaProcess.freeze()
+    }
+    replicaProcess.thaw()
+    expect(cluster.failure('n1')).toBeUndefined()
+  }),
+)
