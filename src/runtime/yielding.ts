@@ -174,8 +174,8 @@ export class YieldQueue {
   }
 
   /**
-   * Resolves in a later turn of the event loop. Callers resume in groups of `callersPerTurn`, with one group
-   * in each turn.
+   * Resolves when the caller may go on. Callers resume in groups of `callersPerTurn`, with one group in each
+   * turn of the event loop. So a caller goes on in the current turn if the current group is not full yet.
    */
   wait(): Promise<void> {
     this.#callCount += 1
