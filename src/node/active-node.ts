@@ -17,7 +17,7 @@ import { upgradeRefusal } from './members/upgrade.ts'
 import type { MessageRouter } from './message-router.ts'
 import { logEvents } from './model/log-events.ts'
 import type { AuditLog } from './monitoring/audit-log.ts'
-import type { ScriptEvaluator } from './node-api.ts'
+import type { ScriptEvaluationStarter } from './node-api.ts'
 import type { NodeState } from './node-state.ts'
 import type { NodeParts } from './parts.ts'
 import { StateSupervisor } from './repair/state-supervisor.ts'
@@ -31,7 +31,7 @@ type ActiveNodeOptions = NodeParts & {
   readonly router: MessageRouter
   readonly state: NodeState
   readonly audit: AuditLog
-  readonly evaluators: ReadonlySet<ScriptEvaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluationStarter>
   /** True if the cluster was bootstrapped just now, so that it cannot have had a leader yet. */
   readonly isNewCluster: boolean
   readonly onStatus: (status: RaftStatus) => void

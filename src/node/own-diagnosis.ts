@@ -59,8 +59,8 @@ export class OwnDiagnosis {
   readonly #refusals = new Map<MemberId, { readonly refusal: RefusalByPeer; readonly expiresAt: number }>()
   readonly #findingLog: FindingLog
   /**
-   * When this node last lost its leader or gained a connection to a member. The grace period for an election
-   * starts then.
+   * When the grace period for an election began: when this node started or became active, or when it last
+   * lost its leader or gained a connection to a member.
    */
   #electionGraceStartedAt: number
   #hasLeader = false

@@ -2,7 +2,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { Waiter } from '../node/model/waiters.ts'
-import type { RestoreOptions, RestoreResult, ScriptEvaluator } from '../node/node-api.ts'
+import type { RestoreOptions, RestoreResult, ScriptEvaluationStarter } from '../node/node-api.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
@@ -55,7 +55,7 @@ export class NodeThreadClient {
    */
   hasMoreStores = false
   /** The script evaluators that are registered on this thread. Only the first evaluator gets work. */
-  readonly evaluators = new Set<ScriptEvaluator>()
+  readonly evaluators = new Set<ScriptEvaluationStarter>()
   readonly tokens = new Map<string, Token>()
   readonly stores = new Map<string, StoreStatus>()
   /**

@@ -14,7 +14,7 @@ import type {
   ReadTarget,
   RestoreOptions,
   RestoreResult,
-  ScriptEvaluator,
+  ScriptEvaluationStarter,
   SettledResult,
   WaitOptions,
   WatchEvent,
@@ -252,7 +252,7 @@ export class RemoteNode implements NodeApi {
     })
   }
 
-  addEvaluator(evaluator: ScriptEvaluator): () => void {
+  addEvaluator(evaluator: ScriptEvaluationStarter): () => void {
     const { evaluators } = this.#nodeThread
     evaluators.add(evaluator)
     void this.#nodeThread.call('evaluates', true)

@@ -156,7 +156,7 @@ describe('the log', () => {
     )
   })
 
-  it('returns each new entry for writing to disk only once, and also returns an entry that a leader has replaced', () => {
+  it('hands out each new entry for saving once, and hands out a replacement when a leader overwrites that entry', () => {
     const log = emptyLog()
     const first = [makeEntry(1, 1, 3), makeEntry(2, 1, 3)]
     log.appendFromLeader(0, 0, first)

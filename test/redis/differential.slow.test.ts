@@ -280,7 +280,7 @@ describe.each([2, 3])('RESP%d', (version) => {
     }
   })
 
-  it('describes the arguments and keys of its commands as Redis does', async () => {
+  it('describes the arguments and keys of its commands as Redis does, except for KEYS and UNWATCH', async () => {
     const [reference, client] = await open()
     const positions = (entry: Reply = '') => [1, 2, 4, 5, 6].map((at) => entry[at])
     const [, ...entries] = await client.send('COMMAND')

@@ -7,7 +7,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
 import type { QueueBounds, ReplicaEnvironment } from '../model/replica-environment.ts'
 import type { LoadMeter } from '../monitoring/load-meter.ts'
-import type { ScriptEvaluator } from '../node-api.ts'
+import type { ScriptEvaluationStarter } from '../node-api.ts'
 import type { PeerMessage, PeerRequest } from '../transport.ts'
 import type { AppliedCommands } from '../writes/write-outcomes.ts'
 
@@ -44,7 +44,7 @@ export type ReplicaOptions = {
   readonly send: (to: MemberId, message: PeerMessage) => boolean
   /** Sends a request to all connected members, and ignores their responses. */
   readonly broadcastRequest: (request: PeerRequest) => void
-  readonly evaluators: ReadonlySet<ScriptEvaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluationStarter>
   /** True if the cluster was just bootstrapped. */
   readonly isNewCluster: boolean
   /**

@@ -31,14 +31,14 @@ import {
   mayBeKeyLock,
 } from '../../store/model/key-locks.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
-import type { EncodedWriteSet, ScriptEvaluator, WrittenLockNames } from '../node-api.ts'
+import type { EncodedWriteSet, ScriptEvaluationStarter, WrittenLockNames } from '../node-api.ts'
 import { ScriptGrouper } from './script-groups.ts'
 import { keyName, lockNamesWrittenBy, matchesWrittenKeyHash, storeName } from './script-names.ts'
 
 export type ScriptQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
   /** The functions that can run scripts for this leader. The queue uses the first one. */
-  readonly evaluators: ReadonlySet<ScriptEvaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluationStarter>
   /** Whether the leader currently refuses commands that enlarge the state, because the disks are full. */
   readonly isFull: () => boolean
   /** Returns the timestamp that a log entry would get now. */
@@ -105,7 +105,7 @@ type ScriptGroup = {
   /**
    * Runs the group's scripts. Undefined if another node only locks the keys here, and runs the script itself.
    */
-  readonly evaluator: ScriptEvaluator | undefined
+  readonly evaluator: ScriptEvaluationStarter | undefined
   readonly overdueAt: number
   isOverdue: boolean
 }
@@ -563,7 +563,7 @@ export class ScriptQueue {
     else evaluator({ id: this.#lastGroupId, time: logTime(), commands })
   }
 
-  readonly #decliningEvaluator: ScriptEvaluator = ({ id, commands }) =>
+  readonly #decliningEvaluator: ScriptEvaluationStarter = ({ id, commands }) =>
     void this.finish(
       id,
       commands.map(() => undefined),

@@ -9,7 +9,7 @@ import { commandTypeOf, deletesRange } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
 import type { QueueBounds } from '../model/replica-environment.ts'
-import type { ScriptEvaluator } from '../node-api.ts'
+import type { ScriptEvaluationStarter } from '../node-api.ts'
 import { ScriptQueue } from '../scripts/script-queue.ts'
 import type { PeerMessage } from '../transport.ts'
 import { batchBytes, ForwardedCommands } from './forwarded-commands.ts'
@@ -20,7 +20,7 @@ export type ProposerOptions = {
   readonly self: MemberId
   readonly raft: Raft
   readonly bounds: QueueBounds
-  readonly evaluators: ReadonlySet<ScriptEvaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluationStarter>
   /**
    * How long a sent command may go without an outcome before the node asks the leader about it, in
    * milliseconds.

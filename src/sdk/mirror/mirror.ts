@@ -45,7 +45,10 @@ const backoffMs = { min: 250, max: 4000, tooLarge: 30_000 } as const
  */
 const refreshDelaysMs = [100, 200, 400, 800]
 
-/** The store to mirror. `owner` is the scope of its handle. */
+/**
+ * The store to mirror. The mirror closes when `owner` closes, which happens when the user closes the store or
+ * its client.
+ */
 type MirroredStore = { readonly backend: Backend; readonly store: string; readonly owner: Scope }
 
 /**

@@ -120,7 +120,7 @@ function maxAttemptMs(
   request: ApiRequest,
   endpoint: string,
 ): number | undefined {
-  if (request.operation === undefined) return request.streams === true ? streamTimeoutMs : undefined
+  if (request.operation === undefined) return request.streamsResponse === true ? streamTimeoutMs : undefined
   return request.effect === 'once' && timing.endpoints.isLeaderAt(endpoint)
     ? leaderWriteTimeoutMs
     : operationTimeoutMs

@@ -91,7 +91,7 @@ export class Sender {
     const { method, body } = request
     const exchangeRequest = { method, headers, body, cancellation: options, onHeaders }
     const runExchange = () =>
-      request.streams === true
+      request.streamsResponse === true
         ? this.#openStream(url, exchangeRequest, options.credential)
         : this.#exchange(url, exchangeRequest)
     const response = await (span === undefined ? runExchange() : span.exchange(runExchange))

@@ -15,7 +15,7 @@ export type HttpRequest = {
    * If set, the body of a 2xx response is not buffered. The caller reads it from `stream`, even after the
    * call has ended.
    */
-  readonly streams?: true
+  readonly streamsResponse?: true
 }
 
 /** The settings of a request in flight, and the callbacks by which the sender reports its progress. */

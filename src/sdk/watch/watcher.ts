@@ -41,7 +41,7 @@ export type StreamOpener = {
     readonly path: string
     readonly headers: Readonly<Record<string, string>>
     readonly effect: 'none'
-    readonly streams: true
+    readonly streamsResponse: true
     readonly signal: AbortSignal
   }): Promise<HttpResponse>
   suspect(endpoint: string): void
@@ -287,7 +287,7 @@ class WatchConnection {
       path,
       headers: { Accept: 'text/event-stream' },
       effect: 'none',
-      streams: true,
+      streamsResponse: true,
       signal: this.#requestAborter.signal,
     })
     this.secretIdentity = response.secretIdentity

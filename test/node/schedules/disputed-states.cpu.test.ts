@@ -167,7 +167,7 @@ it(
 )
 
 it(
-  'resumes sending snapshots, which a data mismatch had blocked, once the mismatching member has stayed down',
+  'a lagging member gets a snapshot from the leader after all, if the member whose data differed stays down',
   inVirtualTime(async () => {
     const { cluster, leader, faulty, away } = await startWithOneMemberDown()
     await using _ = cluster

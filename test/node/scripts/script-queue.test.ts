@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { EvaluationRequest, ScriptEvaluator } from '../../../src/node/node-api.ts'
+import type { EvaluationRequest, ScriptEvaluationStarter } from '../../../src/node/node-api.ts'
 import { encodeWriteSet, ScriptQueue } from '../../../src/node/scripts/script-queue.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
@@ -31,7 +31,7 @@ function setUp() {
   const log = { lastIndex: 0, appliedIndex: 0 }
   const events: string[] = []
   const running: EvaluationRequest[] = []
-  const evaluators = new Set<ScriptEvaluator>([
+  const evaluators = new Set<ScriptEvaluationStarter>([
     (evaluation) => {
       running.push(evaluation)
       events.push(`start ${evaluation.commands.map(({ request }) => String(request)).join(' ')}`)

@@ -221,7 +221,7 @@ describe('a client that deduplicates its retried writes with a session', () => {
   })
 })
 
-describe('a write that a node refuses temporarily', () => {
+describe('a write that a node refuses temporarily or never receives', () => {
   for (const [status, code] of [
     [503, 'no-leader'],
     [503, 'not-ready'],
