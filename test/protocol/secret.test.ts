@@ -95,21 +95,21 @@ describe('the command line', () => {
     }
   })
 
-  it('refuses a TRIVET_TOKEN that contains a space, with an error that says which characters are allowed', async () => {
-    await expect(find({ TRIVET_TOKEN: 'two words' })).rejects.toThrow(
-      'TRIVET_TOKEN must contain only a token, made of visible ASCII characters without blanks.',
-    )
+  it('refuses a TRIVET_TOKEN that contains a space, with an error that names the allowed characters and omits the token', async () => {
+    await expect(find({ TRIVET_TOKEN: 'two words' })).rejects.toMatchObject({
+      message: 'TRIVET_TOKEN must contain only a token, made of visible ASCII characters without blanks.',
+    })
   })
 })
 
-it('the Mattermost client rejects a token with a line break, with an error that says which characters are allowed', () => {
+it('the Mattermost client rejects a token with a line break, with an error that names the allowed characters and omits the token', () => {
   const context = { mattermost_site_url: 'http://kv.internal', bot_access_token: 'two\nlines' }
   expect(() => AppClient.asBot(context)).toThrow(
-    'The bot_access_token must be visible ASCII characters without blanks, at least one',
+    /^The bot_access_token must be visible ASCII characters without blanks, at least one$/,
   )
 })
 
-it('the SDK strips a line ending from a token, and rejects a token that a header cannot carry', async () => {
+it('the SDK strips a line ending from a token, and rejects a token that a header cannot carry without showing it', async () => {
   const sent: (string | null)[] = []
   const ask = async (token: string) => {
     await using client = connectRemote(
@@ -127,5 +127,9 @@ it('the SDK strips a line ending from a token, and rejects a token that a header
   }
   expect(await ask(`${secret}\n`)).toBe('hello')
   expect(sent).toContain(`Bearer ${secret}`)
-  await expect(ask('two words')).rejects.toMatchObject({ code: 'invalid-request', field: 'token' })
+  await expect(ask('two words')).rejects.toMatchObject({
+    code: 'invalid-request',
+    field: 'token',
+    message: 'The token must be visible ASCII characters without blanks, at least one',
+  })
 })

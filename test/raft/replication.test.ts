@@ -455,16 +455,23 @@ describe('a disk that hangs (rule 14)', () => {
     expect(cluster.raft('a').leader).toBe('b')
   })
 
-  it('a leader whose disk hangs steps down if no voter can take over the leadership (rule 14)', () => {
-    const cluster = clusterWithLeader()
-    cluster.node('a').savesPaused = true
-    cluster.propose('a', bytes('one'))
-    for (const peer of ['b', 'c']) cluster.disconnect('a', peer)
-    for (let tick = 0; tick < 10; tick++) {
-      cluster.tick('a')
-      for (const peer of ['b', 'c']) cluster.lose('a', peer)
+  it('a leader whose disk hangs steps down before check-quorum fails, if no voter can take over (rule 14)', () => {
+    // The save stalls after half an election timeout, so check-quorum cannot be the reason for stepping down.
+    const saveStallTicks = 5
+    const isolatedLeader = ({ savesPaused }: { savesPaused: boolean }): RaftCluster => {
+      const isolated = clusterWithLeader({ tuning: { saveStallTicks } })
+      isolated.node('a').savesPaused = savesPaused
+      isolated.propose('a', bytes('one'))
+      isolated.settle()
+      isolated.network.isolate('a')
+      for (const peer of ['b', 'c']) isolated.disconnect('a', peer)
+      isolated.run(saveStallTicks, ['a'])
+      return isolated
     }
+    expect(isolatedLeader({ savesPaused: false }).raft('a').role).toBe('leader')
+    const cluster = isolatedLeader({ savesPaused: true })
     expect(cluster.raft('a').role).toBe('follower')
+    cluster.network.healAll()
     for (let tick = 0; tick < 30; tick++) cluster.tick('a')
     expect(cluster.network.inFlight('a', 'b')).toEqual([])
   })

@@ -139,8 +139,6 @@ export function describeOperations(fixture: ContractFixture): void {
       ['a list instead of an object', '[]', json, 400, 'body'],
       ['invalid JSON', '{"operations":[}', json, 400, 'body'],
       ['invalid UTF-8', Buffer.from([0x22, 0xff, 0x22]), json, 400, 'body'],
-      ['an unknown field', '{"operations":[],"more":1}', json, 400, 'more'],
-      ['operations that are not a list', '{"operations":{}}', json, 400, 'operations'],
       ['JSON nested too deeply', `${'['.repeat(1_000_000)}`, json, 400, 'body'],
       ['too many lists', `[${'[],'.repeat(600_000)}[]]`, json, 400, 'body'],
       [
@@ -163,20 +161,28 @@ export function describeOperations(fixture: ContractFixture): void {
       ['a MessagePack extension', packr.pack({ operations: [new Date()] }), packed, 400, 'body'],
       ['a field called __proto__', Buffer.from('\x81\xa9__proto__\x80', 'latin1'), packed, 400, 'body'],
       ['a string that is not UTF-8', Buffer.from('\x81\xa1\xff\x80', 'latin1'), packed, 400, 'body'],
-    ])('a batch and a transaction refuse a malformed body: %s', async (_, body, headers, status, field) => {
-      for (const path of ['/v1/batch', '/v1/transactions']) {
-        const code = status === 415 ? 'unsupported-media-type' : 'invalid-request'
-        const expectedField = path === '/v1/transactions' && field === 'operations' ? 'operations' : field
-        const answer = await as('POST', path, { body, headers })
-        expectProblem(
-          answer,
-          status,
-          code,
-          field === 'more' && expectedField !== field ? expectedField : (answer.json['field'] as string),
-        )
-        if (path === '/v1/batch') expect(answer.json['field']).toBe(field)
-      }
-    })
+    ])(
+      'a batch and a transaction refuse a malformed body, and name the field: %s',
+      async (_, body, headers, status, field) => {
+        for (const path of ['/v1/batch', '/v1/transactions']) {
+          const code = status === 415 ? 'unsupported-media-type' : 'invalid-request'
+          expectProblem(await as('POST', path, { body, headers }), status, code, field)
+        }
+      },
+    )
+
+    test.each([
+      ['/v1/batch', '{"operations":[],"more":1}', 'more'],
+      ['/v1/batch', '{"operations":{}}', 'operations'],
+      ['/v1/transactions', '{"then":[],"more":1}', 'more'],
+      ['/v1/transactions', '{"then":{}}', 'then'],
+      ['/v1/transactions', '{"operations":{}}', 'operations'],
+    ])(
+      'the error for an unknown field, or for operations that are not a list, names the field: %s %s',
+      async (path, body, field) => {
+        expectProblem(await as('POST', path, { body, headers: json }), 400, 'invalid-request', field)
+      },
+    )
 
     test('the body of a batch has at most 8 MiB', async () => {
       const body = Buffer.alloc(8 * 1024 * 1024 + 1, 0x20)

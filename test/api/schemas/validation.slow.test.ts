@@ -38,14 +38,20 @@ afterAll(() => fixture.close())
 /** A malformed request, with the field that its refusal must name. */
 type Attack = {
   readonly sent: Sent
-  /** The field that the 400 must name; undefined if any documented response below 500 will do. */
+  /** The field that the refusal must name. */
   readonly field?: string | RegExp
+  /**
+   * The status of the refusal, by default 400 if there is a `field`. Without both, the request may be valid,
+   * and any documented response below 500 will do.
+   */
+  readonly status?: number
 }
 
 /**
  * Says what is wrong with the response to a malformed request. Returns undefined if the response is correct.
  */
-function problemOf(operation: Operation, { sent, field }: Attack, answer: Answered): string | undefined {
+function problemOf(operation: Operation, attack: Attack, answer: Answered): string | undefined {
+  const { sent, field } = attack
   const { status, headers, text } = answer
   const shown = sent.body === undefined ? '' : String(sent.body).slice(0, 100)
   const summary = `${sent.method} ${sent.path.slice(0, 200)} ${JSON.stringify(sent.headers)} ${shown} → ${status} ${text.slice(0, 300)}`
@@ -54,9 +60,10 @@ function problemOf(operation: Operation, { sent, field }: Attack, answer: Answer
     return summary
   const undocumented = schemaViolation(operation, answer)
   if (undocumented !== undefined) return `${summary}: ${undocumented}`
-  if (field === undefined) return undefined
-  if (status !== 400) return `${summary}: it is not refused`
-  if (operation.method === 'HEAD') return undefined
+  if (field === undefined && attack.status === undefined) return undefined
+  const expectedStatus = attack.status ?? 400
+  if (status !== expectedStatus) return `${summary}: it is not refused with ${expectedStatus}`
+  if (field === undefined || operation.method === 'HEAD') return undefined
   const named = String(answer.json['field'])
   const isNamed = typeof field === 'string' ? named === field : field.test(named)
   return isNamed ? undefined : `${summary}: it does not name ${field}`
@@ -116,6 +123,11 @@ function wrongTexts(schema: JsonSchema): readonly string[] {
   return maxLength === undefined ? [] : ['x'.repeat(maxLength + 1)]
 }
 
+/** Whether the schema permits only numbers, booleans or listed values. */
+function forbidsFreeText({ type, enum: values }: JsonSchema): boolean {
+  return type === 'integer' || type === 'boolean' || values !== undefined
+}
+
 const isRepeatable = ({ schema }: Parameter): boolean =>
   schema.type === 'array' || (schema.anyOf ?? []).some((one) => one.type === 'array')
 
@@ -151,7 +163,7 @@ describe('a query parameter', () => {
       ),
     ))
 
-  test('a query parameter that is very long or has special characters causes no server error', () =>
+  test('very long text or special characters cause no server error, and a number, boolean or choice parameter refuses them', () =>
     sendAttacks((operation) =>
       queryOf(operation).flatMap((parameter) =>
         [
@@ -161,7 +173,10 @@ describe('a query parameter', () => {
           "'%22%3Cscript%3E",
           '../../etc/passwd',
           '%f0%9f%92%a5',
-        ].map((text) => ({ sent: withQuery(without(operation, parameter), `${parameter.name}=${text}`) })),
+        ].map((text) => ({
+          sent: withQuery(without(operation, parameter), `${parameter.name}=${text}`),
+          ...(forbidsFreeText(parameter.schema) && { field: parameter.name }),
+        })),
       ),
     ))
 
@@ -217,12 +232,11 @@ test('every route with a `from` parameter refuses a revision that is in the futu
       : [{ sent: withQuery(operation, 'from=1'), field: 'from' }],
   ))
 
-test('an oversized, undecodable or special path segment causes no server error', () =>
+test('an undecodable path segment gets 400, and an oversized or special segment causes no server error', () =>
   sendAttacks((operation) => {
+    const undecodable = ['%', '%zz', '%ff']
     const segments = [
-      '%',
-      '%zz',
-      '%ff',
+      ...undecodable,
       '%00',
       '%2e',
       '%2E%2E',
@@ -238,7 +252,10 @@ test('an oversized, undecodable or special path segment causes no server error',
         // The other parameters keep the values of the sample.
         const pattern = { ...operation, path: operation.path.replace(place, `@${name}@`) }
         const sent = encodeSample(pattern, sampleRequest(pattern))
-        return { sent: { ...sent, path: sent.path.replace(`@${name}@`, segment) } }
+        return {
+          sent: { ...sent, path: sent.path.replace(`@${name}@`, segment) },
+          ...(undecodable.includes(segment) && { field: name === 'key' ? 'key' : 'path' }),
+        }
       }),
     )
   }))
@@ -271,35 +288,44 @@ describe('a header', () => {
         ),
     ))
 
-  test('a header with arbitrary content causes no server error', () =>
+  const arbitraryTexts = ['"', '""', '*, *', 'W/', '"1", "', 'x'.repeat(20_000), 'a;b=";', '-1', '\t']
+
+  function withHeader(operation: Operation, { name, text }: { name: string; text: string }): Sent {
+    const sent = encodeSample(operation, sampleRequest(operation))
+    return { ...sent, headers: { ...sent.headers, [name]: text } }
+  }
+
+  test('the error for a malformed If-Match, If-None-Match or Expect header names the header', () =>
     sendAttacks((operation) =>
-      [
-        'if-match',
-        'if-none-match',
-        'accept',
-        'last-event-id',
-        'traceparent',
-        'range',
-        'expect',
-        'content-type',
-      ]
-        .flatMap((name) =>
-          ['"', '""', '*, *', 'W/', '"1", "', 'x'.repeat(20_000), 'a;b=";', '-1', '\t'].map((text) => {
-            const sent = encodeSample(operation, sampleRequest(operation))
-            return { sent: { ...sent, headers: { ...sent.headers, [name]: text } } }
-          }),
-        )
-        .filter(({ sent }) => sent.headers['expect'] === undefined),
+      ['if-match', 'if-none-match', 'expect'].flatMap((name) =>
+        arbitraryTexts.map((text) => {
+          const sent = withHeader(operation, { name, text })
+          const isValidEntityTag = name !== 'expect' && text === '""'
+          return isValidEntityTag ? { sent } : { sent, field: name }
+        }),
+      ),
     ))
 
-  test('a compressed body with a Content-Encoding header causes no server error', () =>
+  // Most routes ignore these headers, so the response may be a success.
+  test('arbitrary content in Accept, Last-Event-ID, traceparent, Range or Content-Type causes no server error', () =>
+    sendAttacks((operation) =>
+      ['accept', 'last-event-id', 'traceparent', 'range', 'content-type'].flatMap((name) =>
+        arbitraryTexts.map((text) => ({ sent: withHeader(operation, { name, text }) })),
+      ),
+    ))
+
+  test('a compressed body gets 415, and the error names the Content-Encoding header', () =>
     sendAttacks((operation) =>
       operation.body === undefined
         ? []
         : ['gzip', 'br', 'identity, gzip', 'x'].map((coding) => {
             const sent = encodeSample(operation, sampleRequest(operation))
             const headers = { ...sent.headers, 'content-encoding': coding }
-            return { sent: { ...sent, headers, body: gzipSync(sent.body ?? '') } }
+            return {
+              sent: { ...sent, headers, body: gzipSync(sent.body ?? '') },
+              status: 415,
+              field: 'content-encoding',
+            }
           }),
     ))
 })
@@ -392,7 +418,7 @@ describe('a body', () => {
       return [...unknown, proto, ...missing]
     }))
 
-  test('a body of another content type, or an oversized body, causes no server error', () =>
+  test('a body of another content type gets 415, and an oversized body gets 413', () =>
     sendAttacks((operation) => {
       const schema = jsonSchemaOf(operation)
       if (schema === undefined) return []
@@ -406,12 +432,16 @@ describe('a body', () => {
         '/',
       ]
       return [
-        ...types.map((type) => ({ sent: withBody(operation, body, type) })),
-        { sent: withBody(operation, `{"x":"${'x'.repeat(9_000_000)}"}`) },
+        ...types.map((type) => ({
+          sent: withBody(operation, body, type),
+          status: 415,
+          field: 'content-type',
+        })),
+        { sent: withBody(operation, `{"x":"${'x'.repeat(9_000_000)}"}`), status: 413 },
       ]
     }))
 
-  test('a MessagePack body that expands hugely, is truncated or has unknown types causes no server error', () =>
+  test('a MessagePack body that expands hugely, is truncated or has unknown types gets 400, or 415 from a route that takes only JSON', () =>
     sendAttacks((operation) => {
       if (jsonSchemaOf(operation) === undefined) return []
       const nested = (byte: number): Buffer => Buffer.alloc(60_000, byte)
@@ -431,10 +461,16 @@ describe('a body', () => {
         Buffer.from('a2c328', 'hex'),
         Buffer.from('c1', 'hex'),
         Buffer.from('81a161', 'hex'),
-        Buffer.alloc(0),
         randomBytes(1000),
       ]
-      return bombs.map((bomb) => ({ sent: withBody(operation, bomb, 'application/msgpack') }))
+      const type = 'application/msgpack'
+      const refusal =
+        operation.body?.[type] === undefined ? { status: 415, field: 'content-type' } : { field: 'body' }
+      return [
+        ...bombs.map((bomb) => ({ sent: withBody(operation, bomb, type), ...refusal })),
+        // An empty body counts as no body, which some routes accept.
+        { sent: withBody(operation, Buffer.alloc(0), type) },
+      ]
     }))
 })
 

@@ -444,6 +444,19 @@ describe('the command format version that each member supports (rule 21)', () =>
     expect(versionsOf(controlled)).toEqual([8, 7, 7])
   })
 
+  it("waits 30 s for a silent member before it records the upgrade that finishes the cluster's upgrade", async () => {
+    const controlled = withVersions(7, 8, 8)
+    controlled.machine.commandVersion = 7
+    controlled.setStatus('n1', { commandVersion: 8 })
+    controlled.setStatus('n3', undefined)
+    await controlled.advanceTime(200)
+    controlled.now = 29_800
+    await controlled.advanceTime(200)
+    expect(versionsOf(controlled)).toEqual([7, 8, 8])
+    await controlled.advanceTime(200)
+    expect(versionsOf(controlled)).toEqual([8, 8, 8])
+  })
+
   it('is not lowered for a downgraded member until the leader has applied the entries of earlier terms', async () => {
     const controlled = withVersions(8, 8, 8)
     controlled.machine.lastAppliedTerm = 2

@@ -115,14 +115,25 @@ describe("a client that discovers the cluster's members", () => {
     expect(requestCount([second])).toBe(0)
   })
 
-  it('sends no discovery request when it connects, and none at all without discover: true', async () => {
-    const { servers } = await cluster(1)
-    const [only] = servers
-    await using quiet = connect({ endpoints: [only?.url ?? ''], token: 'secret', discover: true })
-    expect(requestCount(servers)).toBe(0)
-    await quiet.close()
-    await using plain = connect({ endpoints: [only?.url ?? ''], token: 'secret' })
-    await plain.me()
-    expect(only?.seen.map(({ path }) => path)).toEqual(['/v1/me'])
-  })
+  it.each([
+    { discover: true, expected: ['/v1/cluster', '/v1/me'] },
+    { discover: undefined, expected: ['/v1/me'] },
+  ])(
+    'sends nothing when it connects, and asks for the members at its first call only with discover: true: $discover',
+    async ({ discover, expected }) => {
+      const { servers } = await cluster(1)
+      // Records each request when the client sends it, because the server would see the request only later.
+      const sentPaths: string[] = []
+      const recording = (url: string, request: RequestInit): Promise<Response> => {
+        sentPaths.push(new URL(url).pathname)
+        return fetch(url, request)
+      }
+      const endpoints = servers.map(({ url }) => url)
+      await using client = connect({ endpoints, token: 'secret', discover, fetch: recording })
+      await new Promise(setImmediate)
+      expect(sentPaths).toEqual([])
+      await client.me()
+      expect(sentPaths.toSorted()).toEqual(expected)
+    },
+  )
 })

@@ -57,13 +57,11 @@ async function client(threeNodes: ThreeNodes) {
 }
 
 describe('a client of three endpoints', () => {
-  it('sends writes to the leader once it knows the leader, and keeps sending reads to its first endpoint', async () => {
+  it('probes its other endpoints to find the leader, then sends writes to the leader, and keeps sending reads to its first endpoint', async () => {
     const threeNodes = new ThreeNodes()
     await using connection = await client(threeNodes)
     await connection.store.set('key', 'value')
-    await eventually(() =>
-      expect(threeNodes.takeRequests().filter((asked) => asked.endsWith('who')).length === 0).toBe(true),
-    )
+    expect(threeNodes.takeRequests().filter((asked) => asked.endsWith('who'))).toEqual(['n2 who', 'n3 who'])
     await connection.store.set('key', 'value')
     await connection.store.get('key')
     await connection.store.set('key', 'value')
