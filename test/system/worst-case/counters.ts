@@ -54,6 +54,8 @@ type Method = (this: never, ...args: never[]) => unknown
 
 function wrap<Real extends Method>(owner: object, name: PropertyKey, wrapped: (real: Real) => Method): void {
   const real: Real = Reflect.get(owner, name)
+  // The type checker does not check the name. After a rename, the counter would silently count nothing.
+  if (typeof real !== 'function') throw new TypeError(`There is no method ${String(name)} to wrap`)
   Object.defineProperty(owner, name, { value: wrapped(real), writable: true, configurable: true })
 }
 
@@ -172,7 +174,7 @@ function countApply(): void {
     counted.events += 1
     counted.applied += 1
   })
-  after(TokenTable.prototype, 'join', () => {
+  after(TokenTable.prototype, 'mergeRows', () => {
     counted.applied += 1
   })
   // The wait is counted inside the node, because a busy machine would delay the client while more work
