@@ -134,7 +134,7 @@ export const consensus: readonly Mutant[] = [
     'takes an answer to an old round for one to the last',
     'raft/leadership.ts',
     'progress.answeredRound = Math.max(progress.answeredRound, round)',
-    'progress.answeredRound = this.#readRounds.sent',
+    'progress.answeredRound = this.#readRounds.lastSentRound',
     withFaults(['creeping delay']),
   ),
   mutantOf(
