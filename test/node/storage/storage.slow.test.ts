@@ -244,6 +244,20 @@ describe('a lost log', () => {
     expect((await host.open()).rebuilding).toBeUndefined()
   })
 
+  it('gives the new log another id at each start, until the cluster has accepted the log (rule 7)', async () => {
+    const { host } = await stoppedNode()
+    await host.corruptLog('batch')
+    const first = await host.open()
+    const firstId = open(first).wal.recovered.identity.id
+    await first.close()
+    const second = await host.open()
+    const secondId = open(second).wal.recovered.identity.id
+    expect(secondId).not.toBe(firstId)
+    await second.recordLogAdmitted()
+    await second.close()
+    expect(open(await host.open()).wal.recovered.identity.id).toBe(secondId)
+  })
+
   it.each(['headers', 'batch'] as const)(
     'replaces a corrupt log in one repair despite a power loss at any step (corruption in %s)',
     async (where) => {
