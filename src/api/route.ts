@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from 'fastify'
 import type { Reservation } from '../budget/reservation.ts'
 import type { Schema } from '../protocol/json-schema.ts'
-import type { ChangeCaller } from '../service/admin.ts'
+import type { CommandCaller } from '../service/admin.ts'
 import type { Logger } from '../service/listening.ts'
 import type { Permit } from '../service/permit.ts'
 import type { BatchHandler } from './batch-handler.ts'
@@ -52,7 +52,7 @@ export type RouteCall<Params = unknown, Query = unknown, Body = unknown> = Route
    * Returns the caller of a write: the request's permit, and the id from the idempotency headers by which a
    * retry is recognized. Throws for a malformed header.
    */
-  readonly changeCaller: () => ChangeCaller
+  readonly changeCaller: () => CommandCaller
   /** Opens an empty memory reservation for the response, which is released when the response is sent. */
   readonly openReservation: () => Reservation
 }

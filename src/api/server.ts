@@ -149,7 +149,7 @@ export class Api {
     const getServerStats = () => ({
       connections: this.connections,
       certificateExpiry: this.#certificateExpiry,
-      queues: budget.levels,
+      queues: budget.queueLevels,
     })
     const metrics = new Metrics(service, getServerStats, options.gatherMetrics)
     const log = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })

@@ -121,7 +121,7 @@ export type BudgetMemory = {
 }
 
 export type BudgetOptions = {
-  /** The shared counters from `Budget.memory`. Without them the budget covers only this thread. */
+  /** The shared counters from `Budget.allocateMemory`. Without them the budget covers only this thread. */
   readonly memory?: BudgetMemory
   /** The number of this thread, from 0. */
   readonly thread?: number
@@ -141,12 +141,12 @@ export class Budget {
   readonly #lastClientId: BigInt64Array
   #shareGroupOf = (tokenHash: string): string => tokenHash
 
-  static memory(threads: number): BudgetMemory {
-    const pools = Object.keys(defaultLimits()).map((name) => [name, SharedCounters.memory(threads)])
+  static allocateMemory(threads: number): BudgetMemory {
+    const pools = Object.keys(defaultLimits()).map((name) => [name, SharedCounters.allocateMemory(threads)])
     return { pools: Object.fromEntries(pools), lastClientId: new SharedArrayBuffer(8) }
   }
 
-  constructor({ memory = Budget.memory(1), thread = 0, limits = {} }: BudgetOptions = {}) {
+  constructor({ memory = Budget.allocateMemory(1), thread = 0, limits = {} }: BudgetOptions = {}) {
     const defaults = defaultLimits()
     const createPool = (name: PoolName): Pool => {
       const counters = new SharedCounters(memory.pools[name], thread)
@@ -165,7 +165,7 @@ export class Budget {
     this.connectionLimiter = new ConnectionLimiter({
       all: createPool('connections'),
       authenticated: createPool('authenticatedConnections'),
-      input: createPool('unauthenticated'),
+      unauthenticatedInput: createPool('unauthenticated'),
     })
     this.#lastClientId = new BigInt64Array(memory.lastClientId)
   }
@@ -178,7 +178,7 @@ export class Budget {
     this.#shareGroupOf = shareGroupOf
   }
 
-  get levels(): readonly QueueLevel[] {
+  get queueLevels(): readonly QueueLevel[] {
     return this.#pools.map(({ queueLevel: level }) => level)
   }
 

@@ -46,13 +46,17 @@ function descriptorLimit(): number {
   return Number(limit) || Number.POSITIVE_INFINITY
 }
 
-type ConnectionPools = { readonly all: Pool; readonly authenticated: Pool; readonly input: Pool }
+type ConnectionPools = {
+  readonly all: Pool
+  readonly authenticated: Pool
+  readonly unauthenticatedInput: Pool
+}
 
 type ListenerCallbacks = {
   /** Called for each accepted connection. With TLS it is called after the handshake. */
-  readonly accepted: (socket: Socket, client: AcceptedClient) => void
+  readonly onAccepted: (socket: Socket, client: AcceptedClient) => void
   /** Formats the error for a refused connection in the listener's protocol. */
-  readonly refusal: (error: TrivetError) => string
+  readonly formatRefusal: (error: TrivetError) => string
 }
 
 export class ConnectionLimiter {
@@ -65,22 +69,22 @@ export class ConnectionLimiter {
   }
 
   /** Applies the limit to a server's connections. A TLS connection counts from before its handshake. */
-  guard(server: Server, { accepted, refusal }: ListenerCallbacks): void {
+  limitConnectionsOf(server: Server, { onAccepted, formatRefusal }: ListenerCallbacks): void {
     if (server instanceof TlsServer) {
-      this.#guardTls(server, accepted)
+      this.#guardTls(server, onAccepted)
       return
     }
     server.on('connection', (socket) => {
       const client = this.#accept(socket)
-      if (client !== undefined) return accepted(socket, client)
+      if (client !== undefined) return onAccepted(socket, client)
       // The connection limit is reached. Send the error and close the socket at once, because waiting for the
       // client to close it would keep a file descriptor in use.
-      socket.on('error', () => socket.destroy()).write(refusal(this.#pools.all.overloaded()))
+      socket.on('error', () => socket.destroy()).write(formatRefusal(this.#pools.all.overloadedError()))
       socket.destroy()
     })
   }
 
-  #guardTls(server: TlsServer, accepted: ListenerCallbacks['accepted']): void {
+  #guardTls(server: TlsServer, onAccepted: ListenerCallbacks['onAccepted']): void {
     // Clients are looked up by address, because Node has no public way from a TLS socket to its TCP socket.
     const clients = new Map<string, AcceptedClient>()
     const addressKeyOf = (socket: Socket) =>
@@ -100,20 +104,20 @@ export class ConnectionLimiter {
     server.on('secureConnection', (socket) => {
       const client = clients.get(addressKeyOf(socket))
       if (client === undefined) socket.destroy()
-      else accepted(socket, client)
+      else onAccepted(socket, client)
     })
     // Node reports a handshake that has timed out, but does not close its socket.
     server.on('tlsClientError', (_error, socket) => socket.destroy())
   }
 
   #accept(socket: Socket): AcceptedClient | undefined {
-    const slot = this.#pools.all.reservation('')
-    while (!slot.tryResize(1)) {
+    const connectionSlot = this.#pools.all.reservation('')
+    while (!connectionSlot.tryResize(1)) {
       const [oldestClient] = this.#evictableClients
       if (oldestClient === undefined) return undefined
       oldestClient.disconnect()
     }
-    return new AcceptedClient(socket, slot, this.#pools, this.#evictableClients)
+    return new AcceptedClient(socket, connectionSlot, this.#pools, this.#evictableClients)
   }
 }
 
@@ -132,12 +136,17 @@ export class AcceptedClient {
    */
   #authenticatedSlot: Reservation | undefined
 
-  constructor(socket: Socket, slot: Reservation, pools: ConnectionPools, evictable: Set<AcceptedClient>) {
+  constructor(
+    socket: Socket,
+    connectionSlot: Reservation,
+    pools: ConnectionPools,
+    evictable: Set<AcceptedClient>,
+  ) {
     this.#socket = socket
-    this.#connectionSlot = slot
+    this.#connectionSlot = connectionSlot
     this.#pools = pools
     this.#evictableClients = evictable.add(this)
-    this.#inputReservation = pools.input.reservation('')
+    this.#inputReservation = pools.unauthenticatedInput.reservation('')
     socket.once('close', () => this.disconnect())
   }
 

@@ -6,7 +6,7 @@
 // module does nothing while the process is small.
 
 import { getHeapStatistics } from 'node:v8'
-import { pressure, processMemoryMeter } from './pressure.ts'
+import { pressureThresholdBytes, processMemoryMeter } from './pressure.ts'
 
 const MiB = 1024 * 1024
 
@@ -67,7 +67,7 @@ export class CollectionSchedule {
   #baselineSize = { since: 0, now: Number.POSITIVE_INFINITY, previousPeriod: Number.POSITIVE_INFINITY }
   /** The start and end times of the last full collection. `endedAt` is infinite while it runs. */
   #lastFullCollection = { startedAt: 0, endedAt: 0 }
-  #retryMs = fullCollectionRetry.firstMs
+  #repeatCollectionDelayMs = fullCollectionRetry.firstMs
   /** The largest size of the heap since the thread last returned free pages to the system. */
   #peakHeap = { heap: 0, since: -baselinePeriodMs }
 
@@ -88,7 +88,7 @@ export class CollectionSchedule {
     this.#liveBufferBytes = Math.min(this.#liveBufferBytes, buffers)
     this.#peakHeap.heap = Math.max(this.#peakHeap.heap, heap)
     const isDueUnderCriticalPressure = (since: number) =>
-      now - since >= baselinePeriodMs && this.#measureProcessBytes() >= pressure.critical
+      now - since >= baselinePeriodMs && this.#measureProcessBytes() >= pressureThresholdBytes.critical
     if (this.#peakHeap.heap - heap >= largeHeapBytes && isDueUnderCriticalPressure(this.#peakHeap.since)) {
       this.#peakHeap = { heap: 0, since: now }
       return 'shrink'
@@ -101,7 +101,8 @@ export class CollectionSchedule {
       this.#liveBytes - Math.min(this.#baselineSize.now, this.#baselineSize.previousPeriod) >=
       fullCollectionRetry.bytes
     const isRetryDelayOver =
-      now - endedAt >= Math.max(this.#retryMs, fullCollectionRetry.cooldownFactor * lastCollectionMs)
+      now - endedAt >=
+      Math.max(this.#repeatCollectionDelayMs, fullCollectionRetry.cooldownFactor * lastCollectionMs)
     const isRepeatCollectionDue =
       (isAboveBaseline && isRetryDelayOver) || (heap >= largeHeapBytes && isDueUnderCriticalPressure(endedAt))
     const growthSinceCollection = heap + buffers - this.#liveBytes
@@ -113,9 +114,9 @@ export class CollectionSchedule {
     )
       return undefined
     const processBytes = this.#measureProcessBytes()
-    if (processBytes < pressure.high) return undefined
+    if (processBytes < pressureThresholdBytes.high) return undefined
     const { growthBytes, heapPart, cooldownFactor } =
-      processBytes < pressure.critical ? collectionPolicies.high : collectionPolicies.critical
+      processBytes < pressureThresholdBytes.critical ? collectionPolicies.high : collectionPolicies.critical
     const hasGrownEnoughToCollect =
       growthSinceCollection >= Math.max(growthBytes, heap * heapPart) &&
       now - endedAt >= cooldownFactor * lastCollectionMs
@@ -123,7 +124,9 @@ export class CollectionSchedule {
     this.#liveBufferBytes = Number.POSITIVE_INFINITY
     if (!hasGrownEnoughToCollect && !isRepeatCollectionDue) return 'young'
     this.#lastFullCollection = { startedAt: now, endedAt: Number.POSITIVE_INFINITY }
-    this.#retryMs = hasGrownEnoughToCollect ? fullCollectionRetry.firstMs : 2 * this.#retryMs
+    this.#repeatCollectionDelayMs = hasGrownEnoughToCollect
+      ? fullCollectionRetry.firstMs
+      : 2 * this.#repeatCollectionDelayMs
     return 'full'
   }
 

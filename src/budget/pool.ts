@@ -13,7 +13,12 @@
 import type { QueueLevel, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type ClientConnection, Reservation } from './reservation.ts'
-import { accountOf, overdraftQueue, poolQueue, SharedCounters } from './shared-counters.ts'
+import {
+  overdraftQueueNumber,
+  poolSpaceQueueNumber,
+  SharedCounters,
+  shareBucketOf,
+} from './shared-counters.ts'
 
 export type PoolLimits = {
   /** The pool's name in metrics and error messages. */
@@ -45,8 +50,8 @@ export type PoolLimits = {
 
 type WaitingReservation = {
   readonly reservation: Reservation
-  readonly size: number
-  readonly ticket: number
+  readonly requestedSize: number
+  readonly arrivalNumber: number
   readonly onGranted: () => void
 }
 
@@ -73,7 +78,7 @@ export class Pool {
   >()
   /**
    * The reservations that wait on this thread, by queue number. Each account (a hash bucket of tokens) has a
-   * queue, and `overdraftQueue` is the queue for the overdraft. An empty queue is removed.
+   * queue, and `overdraftQueueNumber` is the queue for the overdraft. An empty queue is removed.
    */
   readonly #queues = new Map<number, Set<WaitingReservation>>()
   /**
@@ -109,11 +114,11 @@ export class Pool {
 
   /** Creates an empty reservation. `owner` is the hash of a token. */
   reservation(owner: string, connection?: ClientConnection): Reservation {
-    return new Reservation(this, accountOf(this.#shareGroupOf(owner)), connection)
+    return new Reservation(this, shareBucketOf(this.#shareGroupOf(owner)), connection)
   }
 
   /** Returns the `overloaded` error for a request that finds the pool full. */
-  overloaded(): TrivetError {
+  overloadedError(): TrivetError {
     const { name, unit, capacity, share } = this.limits
     const detail = `This node has no capacity for more ${name} (${capacity} ${unit}, ${share} for one token): try again later`
     return new TrivetError('overloaded', detail, { field: name, limit: capacity })
@@ -128,13 +133,14 @@ export class Pool {
   forceResize(reservation: Reservation, size: number): void {
     const previousSize = this.sizeOf(reservation)
     if (size === previousSize) return
-    if (reservation !== this.#overdraftHolder) this.#counters.add(reservation.account, size - previousSize)
-    else if (size === 0 || (size < previousSize && this.#tryAdd(reservation.account, size))) {
+    if (reservation !== this.#overdraftHolder)
+      this.#counters.addReserved(reservation.shareBucket, size - previousSize)
+    else if (size === 0 || (size < previousSize && this.#tryAdd(reservation.shareBucket, size))) {
       this.#overdraftHolder = undefined
       this.#counters.returnOverdraft()
     } else this.#counters.setOverdraftInUse(size)
     this.#recordSize(reservation, size)
-    if (size < previousSize) this.#counters.notify()
+    if (size < previousSize) this.#counters.notifyOfChange()
   }
 
   tryResize(reservation: Reservation, size: number): boolean {
@@ -147,16 +153,16 @@ export class Pool {
     // has memory may overtake them to grow, because its request must finish before that memory is released.
     const mustQueue =
       previousSize === 0 &&
-      (this.#counters.hasWaiter(reservation.account) || this.#counters.hasWaiter(poolQueue))
+      (this.#counters.hasWaiter(reservation.shareBucket) || this.#counters.hasWaiter(poolSpaceQueueNumber))
     return !mustQueue && this.#tryGrow(reservation, size)
   }
 
   wait(reservation: Reservation, size: number, { deadline, signal }: WaitOptions): Promise<void> {
     const { capacity, share, maxWaiting = Number.POSITIVE_INFINITY } = this.limits
     const queueNumber =
-      this.sizeOf(reservation) > 0 || size > capacity - share ? overdraftQueue : reservation.account
+      this.sizeOf(reservation) > 0 || size > capacity - share ? overdraftQueueNumber : reservation.shareBucket
     const waiters = this.#queues.get(queueNumber) ?? new Set()
-    if (waiters.size >= maxWaiting / this.#counters.threadCount) return Promise.reject(this.overloaded())
+    if (waiters.size >= maxWaiting / this.#counters.threadCount) return Promise.reject(this.overloadedError())
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const leaveQueue = (error?: unknown): void => {
       clearTimeout(timer)
@@ -167,13 +173,18 @@ export class Pool {
     }
     const onAbort = (): void => leaveQueue(signal?.reason)
     const timer = Number.isFinite(deadline)
-      ? setTimeout(() => leaveQueue(this.overloaded()), Math.max(1, deadline - performance.now()))
+      ? setTimeout(() => leaveQueue(this.overloadedError()), Math.max(1, deadline - performance.now()))
       : undefined
     signal?.addEventListener('abort', onAbort)
-    const waiter = { reservation, size, ticket: this.#counters.nextTicket(), onGranted: leaveQueue }
+    const waiter = {
+      reservation,
+      requestedSize: size,
+      arrivalNumber: this.#counters.nextArrivalNumber(),
+      onGranted: leaveQueue,
+    }
     this.#queues.set(queueNumber, waiters.add(waiter))
-    if (waiters.size === 1) this.#counters.publishFirstTicket(queueNumber, waiter.ticket)
-    if (queueNumber !== overdraftQueue) this.#updateQueueForPoolSpace(queueNumber)
+    if (waiters.size === 1) this.#counters.publishFirstArrivalNumber(queueNumber, waiter.ticket)
+    if (queueNumber !== overdraftQueueNumber) this.#updateQueueForPoolSpace(queueNumber)
     this.#startStallTimer()
     void this.#grantWheneverCountersChange()
     return promise
@@ -185,35 +196,36 @@ export class Pool {
    * Reserves the amount if it fits. Another thread may reserve at the same moment, so this checks the limits
    * again after adding, and rolls back if they are exceeded.
    */
-  #tryAdd(account: number, amount: number): boolean {
-    if (!this.#fitsWithinLimits(account, amount)) return false
-    this.#counters.add(account, amount)
-    if (this.#fitsWithinLimits(account, 0)) return true
-    this.#counters.add(account, -amount)
-    this.#counters.notify()
+  #tryAdd(shareBucket: number, amount: number): boolean {
+    if (!this.#fitsWithinLimits(shareBucket, amount)) return false
+    this.#counters.addReserved(shareBucket, amount)
+    if (this.#fitsWithinLimits(shareBucket, 0)) return true
+    this.#counters.addReserved(shareBucket, -amount)
+    this.#counters.notifyOfChange()
     return false
   }
 
-  #fitsWithinLimits(account: number, amount: number): boolean {
+  #fitsWithinLimits(shareBucket: number, amount: number): boolean {
     const { capacity, share } = this.limits
     return (
       this.#counters.totalReserved + amount <= capacity &&
-      this.#counters.reservedBy(account) + amount <= share
+      this.#counters.reservedBy(shareBucket) + amount <= share
     )
   }
 
   #tryGrow(reservation: Reservation, size: number): boolean {
-    if (!this.#tryAdd(reservation.account, size - this.sizeOf(reservation))) return false
+    if (!this.#tryAdd(reservation.shareBucket, size - this.sizeOf(reservation))) return false
     this.#recordSize(reservation, size)
     return true
   }
 
-  #tryUseOverdraft({ reservation, size, ticket }: WaitingReservation): boolean {
+  #tryUseOverdraft({ reservation, requestedSize, arrivalNumber }: WaitingReservation): boolean {
     if (this.limits.overdraft === 0) return false
-    if (this.#counters.hasWaiter(overdraftQueue, ticket) || !this.#counters.takeOverdraft()) return false
+    if (this.#counters.hasWaiter(overdraftQueueNumber, arrivalNumber) || !this.#counters.takeOverdraft())
+      return false
     this.forceResize(reservation, 0)
     this.#overdraftHolder = reservation
-    this.forceResize(reservation, size)
+    this.forceResize(reservation, requestedSize)
     return true
   }
 
@@ -234,13 +246,13 @@ export class Pool {
     waiters?.delete(waiter)
     const [firstWaiter] = waiters ?? []
     if (firstWaiter === undefined) this.#queues.delete(queueNumber)
-    this.#counters.publishFirstTicket(queueNumber, firstWaiter?.ticket)
+    this.#counters.publishFirstArrivalNumber(queueNumber, firstWaiter?.arrivalNumber)
     if (this.#waitersForPoolSpace.delete(waiter)) this.#publishFirstPoolWaiter()
   }
 
   #publishFirstPoolWaiter(): void {
-    const [ticket] = this.#waitersForPoolSpace.values()
-    this.#counters.publishFirstTicket(poolQueue, ticket)
+    const [arrivalNumber] = this.#waitersForPoolSpace.values()
+    this.#counters.publishFirstArrivalNumber(poolSpaceQueueNumber, arrivalNumber)
   }
 
   async #grantWheneverCountersChange(): Promise<void> {
@@ -257,16 +269,20 @@ export class Pool {
   }
 
   #grantWaiters(): void {
-    for (const waiter of this.#queues.get(overdraftQueue) ?? []) {
-      if (this.tryResize(waiter.reservation, waiter.size) || this.#tryUseOverdraft(waiter)) waiter.onGranted()
+    for (const waiter of this.#queues.get(overdraftQueueNumber) ?? []) {
+      if (this.tryResize(waiter.reservation, waiter.requestedSize) || this.#tryUseOverdraft(waiter))
+        waiter.onGranted()
     }
     for (const queueNumber of this.#queues.keys())
-      if (queueNumber !== overdraftQueue) this.#updateQueueForPoolSpace(queueNumber)
-    for (const [waiter, ticket] of this.#waitersForPoolSpace) {
-      if (this.#counters.hasWaiter(poolQueue, ticket) || !this.#tryGrow(waiter.reservation, waiter.size))
+      if (queueNumber !== overdraftQueueNumber) this.#updateQueueForPoolSpace(queueNumber)
+    for (const [waiter, arrivalNumber] of this.#waitersForPoolSpace) {
+      if (
+        this.#counters.hasWaiter(poolSpaceQueueNumber, arrivalNumber) ||
+        !this.#tryGrow(waiter.reservation, waiter.requestedSize)
+      )
         break
       waiter.onGranted()
-      this.#updateQueueForPoolSpace(waiter.reservation.account)
+      this.#updateQueueForPoolSpace(waiter.reservation.shareBucket)
     }
   }
 
@@ -275,15 +291,15 @@ export class Pool {
    * granting it would keep the token within its share. `account` is the hash bucket that the token belongs
    * to.
    */
-  #updateQueueForPoolSpace(account: number): void {
-    const [firstWaiter] = this.#queues.get(account) ?? []
+  #updateQueueForPoolSpace(shareBucket: number): void {
+    const [firstWaiter] = this.#queues.get(shareBucket) ?? []
     if (firstWaiter === undefined) return
     const counters = this.#counters
     const needsOnlyPoolSpace =
-      !counters.hasWaiter(account, firstWaiter.ticket) &&
-      counters.reservedBy(account) + firstWaiter.size <= this.limits.share
+      !counters.hasWaiter(shareBucket, firstWaiter.arrivalNumber) &&
+      counters.reservedBy(shareBucket) + firstWaiter.requestedSize <= this.limits.share
     if (needsOnlyPoolSpace === this.#waitersForPoolSpace.has(firstWaiter)) return
-    if (needsOnlyPoolSpace) this.#waitersForPoolSpace.set(firstWaiter, counters.nextTicket())
+    if (needsOnlyPoolSpace) this.#waitersForPoolSpace.set(firstWaiter, counters.nextArrivalNumber())
     else this.#waitersForPoolSpace.delete(firstWaiter)
     this.#publishFirstPoolWaiter()
   }
@@ -298,7 +314,7 @@ export class Pool {
     const now = performance.now()
     const { stallMs = defaultStallMs } = this.limits
     for (const [reservation, lastProgress] of this.#clientProgress) {
-      const bytes = reservation.isWaiting ? undefined : reservation.connection?.progress()
+      const bytes = reservation.isWaiting ? undefined : reservation.connection?.transferredBytes()
       if (bytes === undefined) this.#clientProgress.set(reservation, undefined)
       else if (lastProgress === undefined || bytes - lastProgress.bytes >= minProgressBytes)
         this.#clientProgress.set(reservation, { bytes, at: now })
@@ -314,7 +330,9 @@ export class Pool {
     this.#stallTimer = undefined
   }
 
-  #blocksWaiters({ account }: Reservation): boolean {
-    return [account, poolQueue, overdraftQueue].some((queueNumber) => this.#counters.hasWaiter(queueNumber))
+  #blocksWaiters({ shareBucket }: Reservation): boolean {
+    return [shareBucket, poolSpaceQueueNumber, overdraftQueueNumber].some((queueNumber) =>
+      this.#counters.hasWaiter(queueNumber),
+    )
   }
 }

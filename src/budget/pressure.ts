@@ -9,7 +9,7 @@ const MiB = 1024 * 1024
  * The thresholds of memory pressure, in bytes of anonymous memory. A node should stay within 1 GiB, so the
  * thresholds leave room for the largest request and for mapped files.
  */
-export const pressure = { high: 416 * MiB, critical: 640 * MiB } as const
+export const pressureThresholdBytes = { high: 416 * MiB, critical: 640 * MiB } as const
 
 /**
  * Returns a function that measures the process's resident memory. On Linux it excludes mapped files, because

@@ -9,14 +9,14 @@ export type ClientConnection = {
    * Returns the bytes that the client has sent or received so far, or undefined while the node is not waiting
    * for the client.
    */
-  readonly progress: () => number | undefined
+  readonly transferredBytes: () => number | undefined
   readonly disconnect: () => void
 }
 
 /** The methods of `Pool` that a reservation uses. */
 type ReservationPool = {
   readonly limits: { readonly free: number; readonly overdraft: number }
-  overloaded(): Error
+  overloadedError(): Error
   sizeOf(reservation: Reservation): number
   forceResize(reservation: Reservation, size: number): void
   tryResize(reservation: Reservation, size: number): boolean
@@ -28,16 +28,16 @@ type ReservationPool = {
  * time may resize a reservation.
  */
 export class Reservation {
-  readonly account: number
+  readonly shareBucket: number
   readonly connection: ClientConnection | undefined
   readonly #pool: ReservationPool
   #isClosed = false
   #isWaiting = false
   #pendingOperationCount = 0
 
-  constructor(pool: ReservationPool, account: number, connection: ClientConnection | undefined) {
+  constructor(pool: ReservationPool, shareBucket: number, connection: ClientConnection | undefined) {
     this.#pool = pool
-    this.account = account
+    this.shareBucket = shareBucket
     this.connection = connection
   }
 
@@ -65,7 +65,7 @@ export class Reservation {
   async resize(size: number, options: WaitOptions): Promise<void> {
     if (this.tryResize(size)) return
     options.signal?.throwIfAborted()
-    if (this.#isClosed) throw this.#pool.overloaded()
+    if (this.#isClosed) throw this.#pool.overloadedError()
     this.#isWaiting = true
     try {
       await this.keepReservedDuring(this.#pool.wait(this, this.#sizeToChargeToPool(size), options))
@@ -121,7 +121,7 @@ export function clientConnectionOf(
   isReceiving: () => boolean = () => false,
 ): ClientConnection {
   return {
-    progress: () =>
+    transferredBytes: () =>
       socket.writableLength > 0 || isReceiving() ? socket.bytesRead + sentBytes(socket) : undefined,
     disconnect: () => socket.destroy(),
   }

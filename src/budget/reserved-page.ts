@@ -14,7 +14,7 @@ type ReservedPageRead = Required<
 }
 
 /** The approximate memory of one item of a listing, in bytes, not counting its key and value. */
-export const itemBytes = 150
+export const listedItemOverheadBytes = 150
 /**
  * The assumed size of an item in bytes, for the memory that is reserved before the first attempt to read a
  * page.
@@ -27,7 +27,8 @@ const assumedItemBytes = 1024
  */
 export async function listWithReservedMemory(read: ReservedPageRead): Promise<ListPage<ItemOrMetadata>> {
   const { state, reservation, query, values } = read
-  const costOf = (bytes: number, count = query.limit): number => read.costOf(bytes + count * itemBytes)
+  const costOf = (bytes: number, count = query.limit): number =>
+    read.costOf(bytes + count * listedItemOverheadBytes)
   let pageBytes = Math.min(query.maxBytes, Math.max(maxUnreservedBytes, query.limit * assumedItemBytes))
   let { limit } = query
   // If the pool is busy, try a very small page first, so that a short listing need not wait behind large

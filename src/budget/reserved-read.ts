@@ -90,9 +90,9 @@ export async function readWithReservedMemory(read: ReservedRead): Promise<ReadIt
     const items = await reservation.keepReservedDuring(
       state.getAll(namespace, keys, { maxBytes: readLimitBytes, valueCount }),
     )
-    const { bytes, isComplete, exceedsMaxBytes } = measureValues(items.slice(0, valueCount), maxBytes)
+    const { bytes, areAllLoaded, exceedsMaxBytes } = measureValues(items.slice(0, valueCount), maxBytes)
     if (exceedsMaxBytes && read.needsAllValuesOrNone === true) return items
-    if (isComplete && reservation.tryResize(costOf(bytes))) return items
+    if (areAllLoaded && reservation.tryResize(costOf(bytes))) return items
     items.length = 0
     // The next attempt reserves the size that this read has found, times a factor that doubles with each
     // attempt. So an attempt eventually fits, even if the values keep growing.
@@ -100,20 +100,24 @@ export async function readWithReservedMemory(read: ReservedRead): Promise<ReadIt
   }
 }
 
-type ValueSizes = { readonly bytes: number; readonly isComplete: boolean; readonly exceedsMaxBytes: boolean }
+type ValueSizes = {
+  readonly bytes: number
+  readonly areAllLoaded: boolean
+  readonly exceedsMaxBytes: boolean
+}
 
 /**
- * Returns the size of the values that fit into `maxBytes`, whether all these values were read (`isComplete`),
+ * Returns the size of the values that fit into `maxBytes`, whether all these values were read (`areAllLoaded`),
  * and whether other values do not fit (`exceedsMaxBytes`).
  */
 function measureValues(items: ReadItems, maxBytes: number): ValueSizes {
-  const sizes = { bytes: 0, isComplete: true, exceedsMaxBytes: false }
+  const sizes = { bytes: 0, areAllLoaded: true, exceedsMaxBytes: false }
   for (const item of items) {
     if (item === undefined) continue
     if (sizes.bytes + valueSize(item) > maxBytes) sizes.exceedsMaxBytes = true
     else {
       sizes.bytes += valueSize(item)
-      sizes.isComplete &&= item.value !== undefined
+      sizes.areAllLoaded &&= item.value !== undefined
     }
   }
   return sizes

@@ -3,32 +3,32 @@
 // dead thread clears the dead thread's row.
 
 /** Tokens are hashed into this many buckets, called accounts. Tokens in the same account share one limit. */
-const accountCount = 4096
+const shareBucketCount = 4096
 
 /**
  * Queues are identified by number. These two numbers are the queues for the pool's space and for its
  * overdraft. The lower numbers are the queues of the accounts.
  */
-export const poolQueue = accountCount
-export const overdraftQueue = accountCount + 1
+export const poolSpaceQueueNumber = shareBucketCount
+export const overdraftQueueNumber = shareBucketCount + 1
 
 // The indexes of the shared counters that every thread may write. These counters come first in the array,
 // followed by one row of counters for each thread.
 const changeCounterIndex = 0
-const ticketCounterIndex = 1
+const arrivalCounterIndex = 1
 const overdraftLockIndex = 2
 const firstThreadRowOffset = 3
 // Each thread's row of counters contains, in this order: the reserved amount of each account, the sum of
 // these amounts, the amount in the overdraft, and the ticket of the first waiter in each queue.
-const threadTotalOffset = accountCount
-const overdraftOffset = accountCount + 1
-const firstWaiterTicketsOffset = accountCount + 2
-const countersPerThread = firstWaiterTicketsOffset + overdraftQueue + 1
+const totalReservedOffset = shareBucketCount
+const overdraftInUseOffset = shareBucketCount + 1
+const firstWaiterArrivalsOffset = shareBucketCount + 2
+const countersPerThread = firstWaiterArrivalsOffset + overdraftQueueNumber + 1
 
-export function accountOf(owner: string): number {
+export function shareBucketOf(owner: string): number {
   let hash = 0
   for (let at = 0; at < owner.length; at++) hash = (Math.imul(hash, 31) + owner.charCodeAt(at)) | 0
-  return (hash >>> 0) % accountCount
+  return (hash >>> 0) % shareBucketCount
 }
 
 export class SharedCounters {
@@ -36,7 +36,7 @@ export class SharedCounters {
   readonly #thisThreadRowOffset: number
 
   /** Allocates the shared memory of one pool for this many threads. */
-  static memory(threads: number): SharedArrayBuffer {
+  static allocateMemory(threads: number): SharedArrayBuffer {
     return new SharedArrayBuffer(
       (firstThreadRowOffset + threads * countersPerThread) * Int32Array.BYTES_PER_ELEMENT,
     )
@@ -46,12 +46,12 @@ export class SharedCounters {
    * `thread` counts from 0. The constructor releases everything that an earlier thread with this number had
    * reserved.
    */
-  constructor(memory = SharedCounters.memory(1), thread = 0) {
+  constructor(memory = SharedCounters.allocateMemory(1), thread = 0) {
     this.#counters = new Int32Array(memory)
     this.#thisThreadRowOffset = firstThreadRowOffset + thread * countersPerThread
     this.#counters.fill(0, this.#thisThreadRowOffset, this.#thisThreadRowOffset + countersPerThread)
     this.returnOverdraft()
-    this.notify()
+    this.notifyOfChange()
   }
 
   /**
@@ -59,7 +59,7 @@ export class SharedCounters {
    * overdraft.
    */
   get totalReserved(): number {
-    return this.#sumOverThreads(threadTotalOffset)
+    return this.#sumOverThreads(totalReservedOffset)
   }
 
   get threadCount(): number {
@@ -67,16 +67,16 @@ export class SharedCounters {
   }
 
   get overdraftInUse(): number {
-    return this.#sumOverThreads(overdraftOffset)
+    return this.#sumOverThreads(overdraftInUseOffset)
   }
 
-  reservedBy(account: number): number {
-    return this.#sumOverThreads(account)
+  reservedBy(shareBucket: number): number {
+    return this.#sumOverThreads(shareBucket)
   }
 
-  add(account: number, amount: number): void {
-    Atomics.add(this.#counters, this.#thisThreadRowOffset + account, amount)
-    Atomics.add(this.#counters, this.#thisThreadRowOffset + threadTotalOffset, amount)
+  addReserved(shareBucket: number, amount: number): void {
+    Atomics.add(this.#counters, this.#thisThreadRowOffset + shareBucket, amount)
+    Atomics.add(this.#counters, this.#thisThreadRowOffset + totalReservedOffset, amount)
   }
 
   /** Claims the overdraft for this thread. Returns false if a reservation on any thread already has it. */
@@ -85,7 +85,7 @@ export class SharedCounters {
   }
 
   setOverdraftInUse(amount: number): void {
-    Atomics.store(this.#counters, this.#thisThreadRowOffset + overdraftOffset, amount)
+    Atomics.store(this.#counters, this.#thisThreadRowOffset + overdraftInUseOffset, amount)
   }
 
   returnOverdraft(): void {
@@ -97,22 +97,22 @@ export class SharedCounters {
    * Returns the next ticket, a sequence number that orders waiters across threads. The value 0 is reserved
    * for "no waiter". So tickets are odd numbers, which stay different from 0 when the counter wraps around.
    */
-  nextTicket(): number {
-    return Atomics.add(this.#counters, ticketCounterIndex, 2) | 1
+  nextArrivalNumber(): number {
+    return Atomics.add(this.#counters, arrivalCounterIndex, 2) | 1
   }
 
   /**
    * Publishes the ticket of this thread's first waiter in a queue to the other threads. 0 means no waiter.
    */
-  publishFirstTicket(queueNumber: number, ticket = 0): void {
+  publishFirstArrivalNumber(queueNumber: number, arrivalNumber = 0): void {
     if (
       Atomics.exchange(
         this.#counters,
-        this.#thisThreadRowOffset + firstWaiterTicketsOffset + queueNumber,
-        ticket,
-      ) !== ticket
+        this.#thisThreadRowOffset + firstWaiterArrivalsOffset + queueNumber,
+        arrivalNumber,
+      ) !== arrivalNumber
     )
-      this.notify()
+      this.notifyOfChange()
   }
 
   /**
@@ -120,22 +120,22 @@ export class SharedCounters {
    */
   hasWaiter(queueNumber: number, before?: number): boolean {
     for (
-      let at = firstThreadRowOffset + firstWaiterTicketsOffset + queueNumber;
+      let at = firstThreadRowOffset + firstWaiterArrivalsOffset + queueNumber;
       at < this.#counters.length;
       at += countersPerThread
     ) {
-      const ticket = Atomics.load(this.#counters, at)
-      if (ticket !== 0 && (before === undefined || ((ticket - before) | 0) < 0)) return true
+      const arrivalNumber = Atomics.load(this.#counters, at)
+      if (arrivalNumber !== 0 && (before === undefined || ((arrivalNumber - before) | 0) < 0)) return true
     }
     return false
   }
 
-  notify(): void {
+  notifyOfChange(): void {
     Atomics.add(this.#counters, changeCounterIndex, 1)
     Atomics.notify(this.#counters, changeCounterIndex)
   }
 
-  /** Resolves after the next `notify` of any thread. */
+  /** Resolves after the next `notifyOfChange` of any thread. */
   async waitForChange(): Promise<void> {
     await Atomics.waitAsync(
       this.#counters,

@@ -39,7 +39,7 @@ import type {
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
 import { type OrderOptions, writeTargetsOf } from '../sdk/write-order.ts'
-import type { ChangeCaller } from '../service/admin.ts'
+import type { CommandCaller } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { decodeCursor, encodeCursor } from '../service/cursor.ts'
 import { purgeHistoryStep, readChangedKeysPage, readChangesPage } from '../service/history-pages.ts'
@@ -61,7 +61,7 @@ type BackendOptions = {
   /** The name of the token that the application acts as. */
   readonly tokenName: string
   /** How long a call may take, in milliseconds. */
-  readonly timeoutMs: number
+  readonly callTimeoutMs: number
 }
 
 type NodeLeases = Omit<LeaseBackend, 'revoke'> & Pick<RestLeases, 'revoke' | 'inspect' | 'list'>
@@ -86,7 +86,7 @@ function idempotencyOf(options: WriteOptions): Idempotency | undefined {
  * writes. Each call on a `Node` creates a new backend. With separate queues, writes of the same key could
  * overtake each other.
  */
-const clientByService = new WeakMap<
+const sharedClientByService = new WeakMap<
   Service,
   { readonly client: Backend['client']; readonly writes: NodeWrites }
 >()
@@ -101,15 +101,15 @@ export class NodeBackend implements Backend {
   constructor(service: Service, options: BackendOptions) {
     this.#service = service
     this.#options = options
-    const sharedClient = clientByService.get(service)
+    const sharedClient = sharedClientByService.get(service)
     this.#writes = sharedClient?.writes ?? new NodeWrites(service)
     this.client = sharedClient?.client ?? {
       givenEndpoints: [],
-      timeoutMs: options.timeoutMs,
+      timeoutMs: options.callTimeoutMs,
       hasTokenFunction: false,
       order: this.#writes.writeOrder,
     }
-    clientByService.set(service, { client: this.client, writes: this.#writes })
+    sharedClientByService.set(service, { client: this.client, writes: this.#writes })
     this.undo = nodeUndo(service, (store, call) => this.authorizeRead(store, call))
   }
 
@@ -146,7 +146,7 @@ export class NodeBackend implements Backend {
     const { auth, writes } = this.#service
     const call = this.#serviceCallOf(options)
     return this.#writes.runInOrder(
-      { claims: [{ type: 'range', store, bounds }], call, options },
+      { writeTargets: [{ type: 'range', store, bounds }], call, options },
       async () => {
         const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
         const permit = await auth.authorize({ ...call, mode: 'write', target })
@@ -163,7 +163,7 @@ export class NodeBackend implements Backend {
     options: WriteOptions & StalenessOptions & OrderOptions,
   ): Promise<TransactionOutcome> {
     const call = this.#serviceCallOf(options)
-    return this.#writes.runInOrder({ claims: writeTargetsOf(transaction), call, options }, () =>
+    return this.#writes.runInOrder({ writeTargets: writeTargetsOf(transaction), call, options }, () =>
       this.#transact(transaction, call, options),
     )
   }
@@ -369,7 +369,7 @@ export class NodeBackend implements Backend {
    * Authorizes an administrative write or a lease command, which is not tied to one store. Returns the
    * caller's identity as the service's methods expect it.
    */
-  async authorizeChange(options: CallOptions): Promise<ChangeCaller> {
+  async authorizeChange(options: CallOptions): Promise<CommandCaller> {
     const permit = await this.#service.auth.authorize({
       ...this.#serviceCallOf(options),
       mode: 'write',
@@ -379,7 +379,7 @@ export class NodeBackend implements Backend {
   }
 
   #serviceCallOf({ signal, consistency, maxStale, at }: ReadOptions): Call {
-    const { tokenName, timeoutMs } = this.#options
+    const { tokenName, callTimeoutMs } = this.#options
     const mode = consistency === 'stale' ? 'stale' : 'read'
     return {
       tokenHash: '',
@@ -387,7 +387,7 @@ export class NodeBackend implements Backend {
       mode,
       staleness: at === undefined ? stalenessOf({ maxStale }) : undefined,
       at: parseOptionalPoint('at', formatPoint(at, 'at')),
-      deadline: performance.now() + timeoutMs,
+      deadline: performance.now() + callTimeoutMs,
       signal,
     }
   }

@@ -38,12 +38,12 @@ const maxGroupBytes = 1024 * 1024
  */
 const maxCallGapInGroupMs = 250
 
-type KeyCall = Call & { readonly idempotency: Idempotency | undefined }
+type CallWithIdempotency = Call & { readonly idempotency: Idempotency | undefined }
 
 /** A write that is queued behind earlier writes of the same key. */
 type WaitingWrite = {
   readonly operation: SingleOperation
-  readonly call: KeyCall
+  readonly call: CallWithIdempotency
   readonly queuePosition: PlaceInWriteOrder
   readonly orderWait: OrderWait
   readonly resolveResponse: (response: Promise<Response>) => void
@@ -59,7 +59,11 @@ export class NodeWrites {
   }
 
   /** Executes a write of one key. */
-  async write(operation: SingleOperation, call: KeyCall, options: OrderOptions): Promise<Response> {
+  async write(
+    operation: SingleOperation,
+    call: CallWithIdempotency,
+    options: OrderOptions,
+  ): Promise<Response> {
     call.signal?.throwIfAborted()
     const queuePosition = (options[orderOption] ?? this.writeOrder).enter([
       writeTargetOf(operation, { isAlone: false }),
@@ -81,11 +85,15 @@ export class NodeWrites {
 
   /** Runs a transaction or a range delete once the earlier writes of its keys have ended. */
   async runInOrder<Result>(
-    { claims, call, options }: { claims: readonly WriteTarget[]; call: Call; options: OrderOptions },
+    {
+      writeTargets,
+      call,
+      options,
+    }: { writeTargets: readonly WriteTarget[]; call: Call; options: OrderOptions },
     execute: () => Promise<Result>,
   ): Promise<Result> {
     call.signal?.throwIfAborted()
-    const queuePosition = (options[orderOption] ?? this.writeOrder).enter(claims)
+    const queuePosition = (options[orderOption] ?? this.writeOrder).enter(writeTargets)
     try {
       if (!queuePosition.isFirst)
         await new Promise<void>((onFirst, onFailure) =>

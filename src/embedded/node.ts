@@ -87,13 +87,13 @@ export type OpenStoreOptions = CallOptions &
 export class Node implements AsyncDisposable {
   readonly #node: ClusterNode
   readonly #service: Service
-  readonly #timeoutMs: number
+  readonly #callTimeoutMs: number
   readonly #scope = new Scope()
 
   private constructor(node: ClusterNode, limits: ClusterConfig['limits'], timeoutMs: number) {
     this.#node = node
     this.#service = createService({ node, limits })
-    this.#timeoutMs = timeoutMs
+    this.#callTimeoutMs = timeoutMs
   }
 
   /**
@@ -263,7 +263,7 @@ export class Node implements AsyncDisposable {
 
   #backend(as: string): NodeBackend {
     this.#scope.throwIfClosed()
-    return new NodeBackend(this.#service, { tokenName: as, timeoutMs: this.#timeoutMs })
+    return new NodeBackend(this.#service, { tokenName: as, callTimeoutMs: this.#callTimeoutMs })
   }
 }
 

@@ -117,7 +117,7 @@ export class MessageRouter {
     const activeNode = getActiveNode()
     if (activeNode === undefined) return undefined
     const { replica, supervisor, diskMonitor } = activeNode
-    const { role, term, commitIndex, identity, isStateLost, aheadOf } = replica.status
+    const { role, term, commitIndex, identity, isStateLost, outdatedLeader } = replica.status
     // A node that has lost its log reports `rebuilding` until its marker file `rebuilding` is deleted, even
     // if Raft has accepted the new log already. The report keeps the leader from promoting the node to a
     // voter too early. If a voter crashed while the file still existed, it would be unable to vote after its
@@ -169,7 +169,7 @@ export class MessageRouter {
       // peer id. The name may be unknown while a leader removes itself from the cluster.
       ...(leader !== undefined && isName(leader) ? { leader } : {}),
       ...(rebuilding === undefined ? {} : { rebuilding }),
-      ...(aheadOf === undefined ? {} : { aheadOfTerm: aheadOf.term }),
+      ...(outdatedLeader === undefined ? {} : { aheadOfTerm: outdatedLeader.term }),
       ...(digest === undefined ? {} : { digest }),
       ...(machine === undefined ? {} : { writtenDigest: machine.digest }),
       ...(storage.unconfirmedCopyMarker.isSet && { isCopy: true }),

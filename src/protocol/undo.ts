@@ -6,7 +6,7 @@ import * as Type from './json-schema.ts'
  * The text that identifies the keys of the SDK's locks. Reverts and restores skip these keys. If a revert
  * deleted the key of a held lock, a second client could acquire the same lock.
  */
-export const lockSegment = '/.lock/'
+export const lockKeyMarker = '/.lock/'
 
 const undoActions = ['create', 'overwrite', 'delete', 'skip'] as const
 

@@ -47,7 +47,7 @@ type Candidacy = {
  * The schedule of a fast failover, in which a replica starts pre-votes without waiting for the election
  * timeout. A fast failover begins when the connections to the leader close, or when a new cluster starts.
  */
-type Failover = { attempt: number; dueAt: number }
+type FailoverSchedule = { attempt: number; nextPreVoteAt: number }
 
 const maxFailoverAttempts = 3
 
@@ -78,7 +78,7 @@ export class Election {
   #leaderHeardAt: number | undefined = 0
   /** This replica starts no pre-vote before this tick, because another replica campaigns. */
   #campaignDeferredUntil = 0
-  #failover: Failover | undefined
+  #failover: FailoverSchedule | undefined
   /**
    * The leader whose connections have closed. Until the next election timeout, this replica expects no vote
    * from that member.
@@ -115,12 +115,12 @@ export class Election {
     if (now >= this.#electionTimeoutAt) {
       this.#failover = undefined
       this.#disconnectedLeader = undefined
-    } else if (failover !== undefined && now >= failover.dueAt && this.role !== 'candidate') {
+    } else if (failover !== undefined && now >= failover.nextPreVoteAt && this.role !== 'candidate') {
       // Schedule another attempt of the fast failover, unless this replica is already a candidate. A
       // candidate keeps its election open until it wins, loses, or reaches the election timeout.
       failover.attempt += 1
       if (failover.attempt === maxFailoverAttempts) this.#failover = undefined
-      else failover.dueAt = now + this.#failoverDelay(failover.attempt)
+      else failover.nextPreVoteAt = now + this.#failoverDelay(failover.attempt)
     } else {
       return 'wait'
     }
@@ -133,7 +133,7 @@ export class Election {
     const failoverAt =
       this.#failover === undefined || this.role === 'candidate'
         ? this.#electionTimeoutAt
-        : this.#failover.dueAt
+        : this.#failover.nextPreVoteAt
     return Math.max(this.#campaignDeferredUntil, Math.min(this.#electionTimeoutAt, failoverAt))
   }
 
@@ -157,7 +157,7 @@ export class Election {
   #beginFailover(disconnectedLeader: MemberId | undefined, now: number): void {
     this.#leaderHeardAt = undefined
     this.#disconnectedLeader = disconnectedLeader
-    this.#failover = { attempt: 0, dueAt: now + this.#failoverDelay(0) }
+    this.#failover = { attempt: 0, nextPreVoteAt: now + this.#failoverDelay(0) }
   }
 
   #failoverDelay(attempt: number): number {

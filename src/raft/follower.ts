@@ -17,7 +17,7 @@ export type FollowerOptions = {
 /** The messages with which a leader replicates its log. */
 export type LogMessage = Extract<Message, { type: 'append' | 'heartbeat' | 'commit' | 'snapshotNeeded' }>
 
-type FollowerParts = {
+type FollowerDependencies = {
   readonly log: Log
   readonly stateFeed: StateFeed
   readonly termAndVote: Pick<TermAndVote, 'term' | 'rebuilding'>
@@ -32,7 +32,7 @@ type FollowerParts = {
 /** Handles the leader's messages. The follower acknowledges entries only after they are durable. */
 export class Follower {
   readonly #maxUnappliedBytes: number
-  readonly #parts: FollowerParts
+  readonly #dependencies: FollowerDependencies
   /**
    * The term of the current leader, and the index up to which this process has verified that its log equals
    * the leader's log. The follower commits no further than this index, whatever the leader says. The leader's
@@ -41,14 +41,14 @@ export class Follower {
    */
   #matchWithLeader: { readonly term: number; index: number } | undefined
 
-  constructor(options: FollowerOptions, parts: FollowerParts) {
+  constructor(options: FollowerOptions, dependencies: FollowerDependencies) {
     this.#maxUnappliedBytes = options.maxUnappliedBytes
-    this.#parts = parts
+    this.#dependencies = dependencies
   }
 
   /** Handles a message from the leader of the current term. */
   step(message: LogMessage): void {
-    const { log, termAndVote, send } = this.#parts
+    const { log, termAndVote, send } = this.#dependencies
     if (message.type !== 'commit') {
       if (!mayAnswerAfterLogLoss(termAndVote.rebuilding, message.since)) return
       if (this.#matchWithLeader?.term !== message.term)
@@ -76,7 +76,7 @@ export class Follower {
 
   /** Tells the leader of the current term that a snapshot up to `index` is installed. */
   onSnapshotInstalled(leader: MemberId, index: number): void {
-    const { termAndVote, sendAfterSave } = this.#parts
+    const { termAndVote, sendAfterSave } = this.#dependencies
     if (this.#matchWithLeader?.term === termAndVote.term)
       sendAfterSave(leader, { type: 'appended', matchIndex: index })
   }
@@ -85,7 +85,7 @@ export class Follower {
    * Appends the entries. Returns the index up to which the message proves that the two logs are equal, or 0.
    */
   #onAppend(message: Extract<Message, { type: 'append' }>): number {
-    const { log, stateFeed, send, sendAfterSave } = this.#parts
+    const { log, stateFeed, send, sendAfterSave } = this.#dependencies
     const { entries, prevIndex, prevTerm } = message
     // Ignore the entries while a snapshot is about to be installed, because the snapshot may replace the
     // whole log. The leader sends the entries again after its next heartbeat.
@@ -110,7 +110,7 @@ export class Follower {
   }
 
   #onSnapshotNeeded(leader: MemberId, index: number): void {
-    const { log, stateFeed, sendAfterSave } = this.#parts
+    const { log, stateFeed, sendAfterSave } = this.#dependencies
     if (log.commitIndex >= index) sendAfterSave(leader, { type: 'appended', matchIndex: index })
     else stateFeed.requestSnapshot(index)
   }

@@ -9,7 +9,7 @@ import type { MemberId, PeerDisks } from './types.ts'
 
 type HandoverOptions = { readonly self: MemberId; readonly disks?: PeerDisks | undefined }
 
-type HandoverParts = {
+type HandoverDependencies = {
   readonly log: Log
   readonly stateFeed: Pick<StateFeed, 'isStateLost'>
   readonly outbox: Pick<Outbox, 'isSaveStalled'>
@@ -17,33 +17,37 @@ type HandoverParts = {
 
 export class Handover {
   readonly #options: HandoverOptions
-  readonly #parts: HandoverParts
+  readonly #dependencies: HandoverDependencies
 
-  constructor(options: HandoverOptions, parts: HandoverParts) {
+  constructor(options: HandoverOptions, dependencies: HandoverDependencies) {
     this.#options = options
-    this.#parts = parts
+    this.#dependencies = dependencies
   }
 
   /**
    * Whether the leader should give up leadership: it cannot save or apply entries, or a committed
    * configuration has removed it (thesis 4.2.2).
    */
-  get isDue(): boolean {
-    return this.#parts.outbox.isSaveStalled || this.#cannotServe()
+  get shouldGiveUpLeadership(): boolean {
+    return this.#dependencies.outbox.isSaveStalled || this.#cannotServe()
   }
 
   /**
-   * Begins a leadership transfer if the leader should give up leadership. `hasNotTimedOut` is false if the
+   * Begins a leadership transfer if the leader should give up leadership. `hasNoTransferTimedOut` is false if the
    * previous transfer timed out at this tick. Returns `step-down` if the leader must give up leadership and
    * no voter takes over.
    */
   tick(
     leadership: Leadership,
-    { now, hasNotTimedOut }: { readonly now: number; readonly hasNotTimedOut: boolean },
+    { now, hasNoTransferTimedOut }: { readonly now: number; readonly hasNoTransferTimedOut: boolean },
   ): 'lead' | 'step-down' {
     const forcedSuccessor = leadership.forcedSuccessor(now)
-    if (this.#waitsForDisk(leadership, now) || (!this.isDue && forcedSuccessor === undefined)) return 'lead'
-    if (!hasNotTimedOut) return 'step-down'
+    if (
+      this.#waitsForDisk(leadership, now) ||
+      (!this.shouldGiveUpLeadership && forcedSuccessor === undefined)
+    )
+      return 'lead'
+    if (!hasNoTransferTimedOut) return 'step-down'
     if (leadership.isTransferring) return 'lead'
     const successor =
       forcedSuccessor ?? this.#fasterSuccessor(leadership, now) ?? leadership.bestSuccessor(now)
@@ -53,7 +57,7 @@ export class Handover {
   }
 
   #cannotServe(): boolean {
-    const { log, stateFeed } = this.#parts
+    const { log, stateFeed } = this.#dependencies
     const isVoter = log.member(this.#options.self)?.voter === true
     const isRemoved = !isVoter && log.configuration.index <= log.commitIndex
     return isRemoved || stateFeed.isStateLost
@@ -64,14 +68,14 @@ export class Handover {
    * a faster disk, because an election would depend on the same slow disks (rule 14).
    */
   #waitsForDisk(leadership: Leadership, now: number): boolean {
-    const { log, outbox } = this.#parts
+    const { log, outbox } = this.#dependencies
     if (!outbox.isSaveStalled || this.#cannotServe()) return false
     if (log.voters.every((voter) => voter === this.#options.self)) return true
     return leadership.bestSuccessor(now) !== undefined && this.#fasterSuccessor(leadership, now) === undefined
   }
 
   #fasterSuccessor(leadership: Leadership, now: number): MemberId | undefined {
-    if (!this.#parts.outbox.isSaveStalled) return undefined
+    if (!this.#dependencies.outbox.isSaveStalled) return undefined
     return leadership.bestSuccessor(now, (peer) => this.#options.disks?.isFaster(peer) ?? true)
   }
 }

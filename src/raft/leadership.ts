@@ -14,7 +14,7 @@ export type LeadershipOptions = {
   readonly term: number
   readonly log: Log
   /** The tick at which leadership began. */
-  readonly now: number
+  readonly electedAt: number
   /** True if this replica became leader through a leadership transfer. */
   readonly isElectedByTransfer: boolean
   /**
@@ -36,7 +36,7 @@ export type LeadershipOptions = {
 }
 
 type TransferInProgress = {
-  readonly to: MemberId
+  readonly successor: MemberId
   readonly startedAt: number
   /** If true, the leader sends `timeoutNow` at once, even if the successor lacks uncommitted entries. */
   readonly isForced: boolean
@@ -56,12 +56,12 @@ const timeoutsWithoutProgressBeforeTransfer = 3
  */
 const timeoutFactorAfterTransfer = 10
 
-export type FetchRequest = { readonly member: MemberId; readonly from: number }
+export type FetchRequest = { readonly member: MemberId; readonly fromIndex: number }
 
 export class Leadership {
   readonly #options: LeadershipOptions
   readonly #log: Log
-  readonly #progress = new Map<MemberId, Progress>()
+  readonly #progressByMember = new Map<MemberId, Progress>()
   readonly #readRounds = new ReadRounds()
   #voters: readonly MemberId[] = []
   #members: ReadonlyMap<MemberId, Member> = new Map()
@@ -91,8 +91,8 @@ export class Leadership {
   constructor(options: LeadershipOptions) {
     this.#options = options
     this.#log = options.log
-    this.#lastProgressTick = options.now
-    this.configurationChanged(options.now)
+    this.#lastProgressTick = options.electedAt
+    this.configurationChanged(options.electedAt)
   }
 
   get isTransferring(): boolean {
@@ -101,7 +101,7 @@ export class Leadership {
 
   /** The replication progress of each follower, for metrics and for the caller of the core. */
   get progress(): ReadonlyMap<MemberId, Progress> {
-    return this.#progress
+    return this.#progressByMember
   }
 
   /**
@@ -124,7 +124,8 @@ export class Leadership {
     this.#voters = this.#log.voters
     this.#fastestVoters = []
     const members = new Map(configuration.members.map((member) => [member.peer, member]))
-    for (const [peer, progress] of this.#progress) if (!members.has(peer)) progress.removedAtIndex ??= index
+    for (const [peer, progress] of this.#progressByMember)
+      if (!members.has(peer)) progress.removedAtIndex ??= index
     for (const [peer, { log, since }] of members) {
       if (peer === this.#options.self) continue
       const previousMember = this.#members.get(peer)
@@ -136,17 +137,18 @@ export class Leadership {
         previousMember.since === since
       )
         continue
-      this.#progress.set(peer, new Progress({ nextIndex: this.#log.lastIndex + 1, now }))
+      this.#progressByMember.set(peer, new Progress({ nextIndex: this.#log.lastIndex + 1, now }))
     }
     this.#members = members
   }
 
   /** Forgets each removed member that has been told of its removal, or that no longer responds. */
   #dropRemovedMembers(now: number): void {
-    for (const [peer, { removedAtIndex, sentCommitIndex, heardAt, isDisconnected }] of this.#progress) {
+    for (const [peer, { removedAtIndex, sentCommitIndex, heardAt, isDisconnected }] of this
+      .#progressByMember) {
       if (removedAtIndex === undefined) continue
       const isSilent = isDisconnected || now - heardAt >= this.#options.electionTicks
-      if (sentCommitIndex >= removedAtIndex || isSilent) this.#progress.delete(peer)
+      if (sentCommitIndex >= removedAtIndex || isSilent) this.#progressByMember.delete(peer)
     }
   }
 
@@ -156,7 +158,7 @@ export class Leadership {
   hasQuorum(now: number): boolean {
     let heardCount = 0
     for (const voter of this.#voters) {
-      const progress = this.#progress.get(voter)
+      const progress = this.#progressByMember.get(voter)
       if (progress === undefined || now - progress.heardAt < this.#options.electionTicks) heardCount++
     }
     return heardCount >= majority(this.#voters.length)
@@ -171,7 +173,7 @@ export class Leadership {
       this.#votersNotSentCurrentRound.length > 0
     )
       return now + 1
-    for (const { removedAtIndex, matchIndex, sentCommitIndex } of this.#progress.values()) {
+    for (const { removedAtIndex, matchIndex, sentCommitIndex } of this.#progressByMember.values()) {
       if (removedAtIndex !== undefined || sentCommitIndex < Math.min(matchIndex, commitIndex)) return now + 1
     }
     const heartbeatAt = now + this.#options.heartbeatTicks - this.#ticksSinceHeartbeat
@@ -180,7 +182,9 @@ export class Leadership {
 
   /** The tick at which the leader loses its quorum if no further message arrives. */
   #quorumExpiresAt(): number {
-    const heardAt = this.#voters.map((voter) => this.#progress.get(voter)?.heardAt ?? Number.MAX_SAFE_INTEGER)
+    const heardAt = this.#voters.map(
+      (voter) => this.#progressByMember.get(voter)?.heardAt ?? Number.MAX_SAFE_INTEGER,
+    )
     return reachedByMajority(heardAt) + this.#options.electionTicks
   }
 
@@ -210,7 +214,7 @@ export class Leadership {
    */
   #allowCommitMessages(): void {
     const { commitIndex, lastIndex } = this.#log
-    for (const [peer, { sentCommitIndex, matchIndex }] of this.#progress)
+    for (const [peer, { sentCommitIndex, matchIndex }] of this.#progressByMember)
       this.notifyOnCommit(sentCommitIndex === lastIndex ? lastIndex + 1 : Math.min(matchIndex, commitIndex), [
         peer,
       ])
@@ -229,16 +233,16 @@ export class Leadership {
    * disk.
    */
   #matchIndexOf(voter: MemberId): number {
-    return this.#progress.get(voter)?.matchIndex ?? this.#log.savedIndex
+    return this.#progressByMember.get(voter)?.matchIndex ?? this.#log.savedIndex
   }
 
   recordContact(peer: MemberId, now: number): void {
-    this.#progress.get(peer)?.recordContact(now)
+    this.#progressByMember.get(peer)?.recordContact(now)
   }
 
   /** Records that the connection to a follower has closed, so the messages in flight are lost. */
   onDisconnected(peer: MemberId): void {
-    const progress = this.#progress.get(peer)
+    const progress = this.#progressByMember.get(peer)
     if (progress === undefined) return
     progress.startProbing()
     progress.isDisconnected = true
@@ -250,20 +254,20 @@ export class Leadership {
    * unnoticed.
    */
   onRestarted(peer: MemberId, now: number): void {
-    const oldProgress = this.#progress.get(peer)
+    const oldProgress = this.#progressByMember.get(peer)
     if (oldProgress === undefined) return
     const progress = new Progress({ nextIndex: this.#log.lastIndex + 1, now })
     progress.removedAtIndex = oldProgress.removedAtIndex
-    this.#progress.set(peer, progress)
+    this.#progressByMember.set(peer, progress)
   }
 
   /**
    * Makes the leader notify `members` as soon as the entry at `index` is committed. The default is all
    * members.
    */
-  notifyOnCommit(index: number, members: Iterable<MemberId> = this.#progress.keys()): void {
+  notifyOnCommit(index: number, members: Iterable<MemberId> = this.#progressByMember.keys()): void {
     for (const member of members) {
-      const progress = this.#progress.get(member)
+      const progress = this.#progressByMember.get(member)
       if (progress !== undefined) progress.awaitedCommitIndex = Math.max(progress.awaitedCommitIndex, index)
     }
   }
@@ -273,13 +277,13 @@ export class Leadership {
    * wait. Every `ready()` calls this.
    */
   flush(): void {
-    for (const [peer, progress] of this.#progress) this.#replicate(peer, progress)
+    for (const [peer, progress] of this.#progressByMember) this.#replicate(peer, progress)
     if (this.#transfer !== undefined && !this.#transfer.hasSentTimeoutNow) {
-      const progress = this.#progress.get(this.#transfer.to)
+      const progress = this.#progressByMember.get(this.#transfer.successor)
       const isSuccessorReady = this.#transfer.isForced || progress?.matchIndex === this.#log.lastIndex
       if (progress !== undefined && isSuccessorReady) {
         this.#transfer.hasSentTimeoutNow = true
-        this.#options.send(this.#transfer.to, { type: 'timeoutNow' })
+        this.#options.send(this.#transfer.successor, { type: 'timeoutNow' })
       }
     }
     if (this.#readRounds.isRoundDue) this.#beginReadRound()
@@ -299,9 +303,9 @@ export class Leadership {
       const entries =
         progress.nextIndex > log.lastIndex ? [] : log.slice(progress.nextIndex, this.#options.appendBytes)
       if (entries === undefined) {
-        progress.fetchingFrom = progress.nextIndex
+        progress.fetchingFromIndex = progress.nextIndex
         this.#fetchRequests = this.#fetchRequests.filter((request) => request.member !== peer)
-        this.#fetchRequests.push({ member: peer, from: progress.nextIndex })
+        this.#fetchRequests.push({ member: peer, fromIndex: progress.nextIndex })
         return
       }
       this.#sendEntries(peer, progress, entries)
@@ -361,22 +365,22 @@ export class Leadership {
   }
 
   #isFetchNeeded(request: FetchRequest): boolean {
-    const progress = this.#progress.get(request.member)
-    if (request.from <= this.#log.base.index) return false
-    return progress?.fetchingFrom === request.from && progress.nextIndex === request.from
+    const progress = this.#progressByMember.get(request.member)
+    if (request.fromIndex <= this.#log.base.index) return false
+    return progress?.fetchingFromIndex === request.fromIndex && progress.nextIndex === request.fromIndex
   }
 
   onFetched(request: FetchRequest, entries: readonly Entry[]): void {
-    const progress = this.#progress.get(request.member)
+    const progress = this.#progressByMember.get(request.member)
     if (progress === undefined || !this.#isFetchNeeded(request)) return
-    progress.fetchingFrom = undefined
-    assert(entries[0]?.index === request.from, 'a fetch returns the entries that were requested')
+    progress.fetchingFromIndex = undefined
+    assert(entries[0]?.index === request.fromIndex, 'a fetch returns the entries that were requested')
     this.#sendEntries(request.member, progress, entries)
   }
 
   /** Handles a follower's response. Returns whether the commit index advanced. */
   step(message: Message, now: number): boolean {
-    const progress = this.#progress.get(message.from)
+    const progress = this.#progressByMember.get(message.from)
     if (progress === undefined) return false
     progress.recordContact(now)
     switch (message.type) {
@@ -419,12 +423,12 @@ export class Leadership {
    */
   #advanceRounds(): void {
     const answeredRounds = this.#voters.map(
-      (voter) => this.#progress.get(voter)?.answeredRound ?? this.#readRounds.lastSentRound,
+      (voter) => this.#progressByMember.get(voter)?.answeredRound ?? this.#readRounds.lastSentRound,
     )
     const round = reachedByMajority(answeredRounds)
     if (round > this.#readRounds.lastConfirmedRound) {
       this.#fastestVoters = this.#voters.filter(
-        (voter) => (this.#progress.get(voter)?.answeredRound ?? 0) >= round,
+        (voter) => (this.#progressByMember.get(voter)?.answeredRound ?? 0) >= round,
       )
       if (round === this.#readRounds.lastSentRound) this.#votersNotSentCurrentRound = []
     }
@@ -438,10 +442,13 @@ export class Leadership {
    * 19). Three kinds of voter count: the leader itself, the voters that answered heartbeat `round`, and the
    * member that requested the read in the leader's term.
    */
-  readonly #hasReadQuorum = ({ from, isRequesterInLeaderTerm }: PendingRead, round: number): boolean => {
+  readonly #hasReadQuorum = (
+    { requester: from, isRequesterInLeaderTerm }: PendingRead,
+    round: number,
+  ): boolean => {
     let confirmationCount = 0
     for (const voter of this.#voters) {
-      const hasAnswered = (this.#progress.get(voter)?.answeredRound ?? 0) >= round
+      const hasAnswered = (this.#progressByMember.get(voter)?.answeredRound ?? 0) >= round
       if (hasAnswered || voter === this.#options.self || (voter === from && isRequesterInLeaderTerm === true))
         confirmationCount++
     }
@@ -470,7 +477,7 @@ export class Leadership {
    */
   handleReadIndex(read: PendingRead): void {
     // The requester must learn the commit index at once, because its read waits until that index is applied.
-    this.notifyOnCommit(this.#log.commitIndex, [read.from])
+    this.notifyOnCommit(this.#log.commitIndex, [read.requester])
     const isConfirmed =
       this.#hasCommittedInTerm && this.#hasReadQuorum(read, this.#readRounds.lastSentRound + 1)
     if (isConfirmed) this.#options.answerRead(read, this.#log.commitIndex)
@@ -483,7 +490,7 @@ export class Leadership {
     this.#ticksSinceHeartbeat = 0
     this.#readRounds.beginRound()
     this.#votersNotSentCurrentRound = []
-    this.#sendRound(this.#progress.keys())
+    this.#sendRound(this.#progressByMember.keys())
   }
 
   /**
@@ -503,7 +510,7 @@ export class Leadership {
   #sendRound(peers: Iterable<MemberId>): void {
     const round = this.#readRounds.lastSentRound
     for (const peer of peers) {
-      const progress = this.#progress.get(peer)
+      const progress = this.#progressByMember.get(peer)
       if (progress === undefined) continue
       const commitIndex = Math.min(progress.matchIndex, this.#log.commitIndex)
       progress.sentCommitIndex = Math.max(progress.sentCommitIndex, commitIndex)
@@ -522,8 +529,8 @@ export class Leadership {
    * does not wait, because the leader's entries fail to reach the followers.
    */
   transferTo(to: MemberId, now: number, { isForced = false } = {}): void {
-    if (this.#transfer?.to === to) return
-    this.#transfer = { to, startedAt: now, isForced, hasSentTimeoutNow: false }
+    if (this.#transfer?.successor === to) return
+    this.#transfer = { successor: to, startedAt: now, isForced, hasSentTimeoutNow: false }
   }
 
   /**
@@ -549,7 +556,7 @@ export class Leadership {
 
   #reachableVoters(now: number): readonly (readonly [MemberId, Progress])[] {
     return this.#voters.flatMap((voter) => {
-      const progress = this.#progress.get(voter)
+      const progress = this.#progressByMember.get(voter)
       const isReachable =
         progress !== undefined &&
         !progress.isDisconnected &&
@@ -565,7 +572,7 @@ export class Leadership {
    * quorum without this replica.
    */
   forcedSuccessor(now: number): MemberId | undefined {
-    const { electionTicks, appendBytes, now: leadingSince, isElectedByTransfer } = this.#options
+    const { electionTicks, appendBytes, electedAt: leadingSince, isElectedByTransfer } = this.#options
     const timeoutTicks = timeoutsWithoutProgressBeforeTransfer * electionTicks
     if (
       now - this.#lastProgressTick < timeoutTicks ||

@@ -62,7 +62,7 @@ export class Log {
   #termRuns: TermRun[]
   #configurations: IndexedConfiguration[]
   /** The cached entries, from `#firstCachedIndex` to `#lastIndex`. */
-  #entries: Entry[]
+  #entryCache: Entry[]
   #firstCachedIndex: number
   #cachedBytes = 0
   /** The total size of the entries above `#appliedIndex`, both cached and evicted, in bytes. */
@@ -86,7 +86,7 @@ export class Log {
     this.#lastIndex = lastIndex
     this.#termRuns = [...recovered.terms]
     this.#configurations = [...recovered.configurations]
-    this.#entries = []
+    this.#entryCache = []
     this.#firstCachedIndex = lastIndex + 1
     this.#commitIndex = appliedIndex
     this.#appliedIndex = appliedIndex
@@ -135,7 +135,7 @@ export class Log {
 
   /** The unapplied entries that are still in the cache. */
   get cachedUnappliedEntries(): readonly Entry[] {
-    return this.#entries.slice(Math.max(0, this.#appliedIndex + 1 - this.#firstCachedIndex))
+    return this.#entryCache.slice(Math.max(0, this.#appliedIndex + 1 - this.#firstCachedIndex))
   }
 
   get cachedBytes(): number {
@@ -233,7 +233,7 @@ export class Log {
         this.#configurations.push({ index: entry.index, configuration: entry.configuration })
       }
       const bytes = entryBytes(entry)
-      this.#entries.push(entry)
+      this.#entryCache.push(entry)
       this.#cachedBytes += bytes
       this.#unappliedBytes += bytes
       this.#lastIndex = entry.index
@@ -272,12 +272,12 @@ export class Log {
    */
   #findMatchHint(index: number, term: number): MatchHint {
     for (let at = this.#termRuns.length - 1; at >= 0; at--) {
-      const run = this.#termRunAt(at)
-      if (run.index > index) continue
-      if (run.term <= term) {
+      const termRun = this.#termRunAt(at)
+      if (termRun.index > index) continue
+      if (termRun.term <= term) {
         const nextRun = this.#termRuns[at + 1]
         const runEndIndex = nextRun === undefined ? this.#lastIndex : nextRun.index - 1
-        return { index: Math.min(index, runEndIndex), term: run.term }
+        return { index: Math.min(index, runEndIndex), term: termRun.term }
       }
     }
     return this.#base
@@ -295,11 +295,11 @@ export class Log {
   #truncate(index: number): void {
     assert(index > this.#commitIndex, 'committed entries are never replaced')
     const cachePosition = Math.max(0, index - this.#firstCachedIndex)
-    for (const entry of this.#entries.splice(cachePosition)) this.#subtractSize(entry)
+    for (const entry of this.#entryCache.splice(cachePosition)) this.#subtractSize(entry)
     const truncatedCount = Math.min(this.#evictedSizes.length, Math.max(0, this.#firstCachedIndex - index))
     this.#unappliedBytes -= sum(this.#evictedSizes.splice(this.#evictedSizes.length - truncatedCount))
     this.#firstCachedIndex = Math.min(this.#firstCachedIndex, index)
-    this.#termRuns = this.#termRuns.filter((run) => run.index < index)
+    this.#termRuns = this.#termRuns.filter((termRun) => termRun.index < index)
     this.#configurations = this.#configurations.filter((at) => at.index < index)
     this.#lastIndex = index - 1
     this.#savedIndex = Math.min(this.#savedIndex, index - 1)
@@ -327,18 +327,18 @@ export class Log {
     let totalBytes = 0
     let end = from
     while (end <= to) {
-      const entry = this.#entries[end - this.#firstCachedIndex]
+      const entry = this.#entryCache[end - this.#firstCachedIndex]
       assert(entry !== undefined, 'the requested entry is in the cache')
       totalBytes += entryBytes(entry)
       if (totalBytes > maxBytes && end > from) break
       end++
     }
-    return this.#entries.slice(from - this.#firstCachedIndex, end - this.#firstCachedIndex)
+    return this.#entryCache.slice(from - this.#firstCachedIndex, end - this.#firstCachedIndex)
   }
 
   /** Returns the entries that no save action contains yet, and marks them as submitted for saving. */
   takeUnsavedEntries(): readonly Entry[] {
-    const entries = this.#entries.slice(this.#submittedIndex + 1 - this.#firstCachedIndex)
+    const entries = this.#entryCache.slice(this.#submittedIndex + 1 - this.#firstCachedIndex)
     this.#submittedIndex = this.#lastIndex
     return entries
   }
@@ -394,7 +394,7 @@ export class Log {
     )
     this.#unappliedBytes -= sum(this.#evictedSizes.splice(0, this.#evictedCountUpTo(index)))
     for (let at = Math.max(this.#appliedIndex + 1, this.#firstCachedIndex); at <= index; at++) {
-      const entry = this.#entries[at - this.#firstCachedIndex]
+      const entry = this.#entryCache[at - this.#firstCachedIndex]
       assert(entry !== undefined, 'the cache has no holes')
       this.#unappliedBytes -= entryBytes(entry)
     }
@@ -413,12 +413,12 @@ export class Log {
     let totalBytes = this.#cachedBytes
     let entryCount = 0
     while (totalBytes > targetBytes && this.#firstCachedIndex + entryCount <= this.#savedIndex) {
-      const entry = this.#entries[entryCount]
+      const entry = this.#entryCache[entryCount]
       assert(entry !== undefined, 'the cache has every entry that its size counts')
       totalBytes -= entryBytes(entry)
       entryCount++
     }
-    for (const entry of this.#entries.splice(0, entryCount)) {
+    for (const entry of this.#entryCache.splice(0, entryCount)) {
       const entrySize = entryBytes(entry)
       this.#cachedBytes -= entrySize
       // Keep counting an evicted entry as unapplied. The unapplied bytes limit how many new entries are
@@ -460,7 +460,7 @@ export class Log {
     assert(base.index >= this.#base.index, 'a snapshot is never older than the one before')
     if (!this.containsPosition(base)) {
       assert(base.index > this.#commitIndex, 'what is committed agrees with every snapshot')
-      for (const entry of this.#entries.splice(0)) this.#subtractSize(entry)
+      for (const entry of this.#entryCache.splice(0)) this.#subtractSize(entry)
       this.#evictedSizes = []
       this.#termRuns = []
       this.#configurations = []
@@ -489,16 +489,16 @@ export class Log {
 
   #countUnapplied(): void {
     this.#unappliedBytes = sum(this.#evictedSizes)
-    for (const entry of this.#entries) {
+    for (const entry of this.#entryCache) {
       if (entry.index > this.#appliedIndex) this.#unappliedBytes += entryBytes(entry)
     }
   }
 
   #moveBaseTo({ index, term, configuration }: Snapshot): void {
-    const entryCount = Math.max(0, Math.min(index + 1 - this.#firstCachedIndex, this.#entries.length))
-    for (const entry of this.#entries.splice(0, entryCount)) this.#subtractSize(entry)
+    const entryCount = Math.max(0, Math.min(index + 1 - this.#firstCachedIndex, this.#entryCache.length))
+    for (const entry of this.#entryCache.splice(0, entryCount)) this.#subtractSize(entry)
     this.#firstCachedIndex = Math.max(this.#firstCachedIndex, index + 1)
-    const laterTermRuns = this.#termRuns.filter((run) => run.index > index + 1)
+    const laterTermRuns = this.#termRuns.filter((termRun) => termRun.index > index + 1)
     const nextTerm = this.#lastIndex > index ? this.#termWithin(index + 1) : undefined
     this.#termRuns = nextTerm === undefined ? [] : [{ index: index + 1, term: nextTerm }, ...laterTermRuns]
     const laterConfigurations = this.#configurations.filter((at) => at.index > index)
@@ -520,9 +520,9 @@ export class Log {
   }
 
   #termRunAt(at: number): TermRun {
-    const run = this.#termRuns[at]
-    assert(run !== undefined, 'the run of terms exists')
-    return run
+    const termRun = this.#termRuns[at]
+    assert(termRun !== undefined, 'the run of terms exists')
+    return termRun
   }
 }
 

@@ -23,7 +23,11 @@ export type OutboxOptions = {
 }
 
 /** A save in progress, with the votes and acknowledgements (promises) that may be sent once it is durable. */
-type PendingSave = { readonly action: SaveAction; readonly promises: readonly Message[]; ticks: number }
+type PendingSave = {
+  readonly action: SaveAction
+  readonly promises: readonly Message[]
+  elapsedTicks: number
+}
 
 export class Outbox {
   readonly #options: OutboxOptions
@@ -31,7 +35,7 @@ export class Outbox {
   /** The messages that may be sent at once. */
   #messages: Message[] = []
   /** The messages that may be sent only after the next save. */
-  #promises: Message[] = []
+  #messagesAwaitingSave: Message[] = []
   /** The term and vote in the last save action, remembered so that only changes are saved. */
   #submittedHardState: HardState
   #runningSave: PendingSave | undefined
@@ -54,8 +58,8 @@ export class Outbox {
 
   tick(): void {
     if (this.#runningSave === undefined) return
-    this.#runningSave.ticks++
-    if (this.#runningSave.ticks >= this.#options.saveStallTicks) this.#isStalled = true
+    this.#runningSave.elapsedTicks++
+    if (this.#runningSave.elapsedTicks >= this.#options.saveStallTicks) this.#isStalled = true
   }
 
   send(message: Message): void {
@@ -67,7 +71,8 @@ export class Outbox {
    * for itself is queued too. It is not sent over the network, but returned by `onSaved`.
    */
   sendAfterSave(message: Message): void {
-    if (message.type !== 'appended' || !this.#mergeAcknowledgement(message)) this.#promises.push(message)
+    if (message.type !== 'appended' || !this.#mergeAcknowledgement(message))
+      this.#messagesAwaitingSave.push(message)
   }
 
   /**
@@ -75,11 +80,13 @@ export class Outbox {
    * during a save share one acknowledgement. Returns false if none is queued.
    */
   #mergeAcknowledgement(message: Extract<Message, { type: 'appended' }>): boolean {
-    const position = this.#promises.findLastIndex(({ type, to }) => type === 'appended' && to === message.to)
-    const queuedAcknowledgement = this.#promises[position]
+    const position = this.#messagesAwaitingSave.findLastIndex(
+      ({ type, to }) => type === 'appended' && to === message.to,
+    )
+    const queuedAcknowledgement = this.#messagesAwaitingSave[position]
     if (queuedAcknowledgement?.type !== 'appended' || queuedAcknowledgement.term !== message.term)
       return false
-    if (message.matchIndex > queuedAcknowledgement.matchIndex) this.#promises[position] = message
+    if (message.matchIndex > queuedAcknowledgement.matchIndex) this.#messagesAwaitingSave[position] = message
     return true
   }
 
@@ -94,8 +101,8 @@ export class Outbox {
   nextSave(hardState: HardState): SaveAction | undefined {
     if (this.#runningSave !== undefined) return undefined
     const entries = this.#log.takeUnsavedEntries()
-    const promises = this.#promises
-    this.#promises = []
+    const promises = this.#messagesAwaitingSave
+    this.#messagesAwaitingSave = []
     const submittedHardState = this.#submittedHardState
     const isHardStateChanged =
       hardState.term !== submittedHardState.term || hardState.votedFor !== submittedHardState.votedFor
@@ -112,7 +119,7 @@ export class Outbox {
       hardState: isHardStateChanged ? hardState : undefined,
       entries,
     }
-    this.#runningSave = { action, promises, ticks: 0 }
+    this.#runningSave = { action, promises, elapsedTicks: 0 }
     return action
   }
 

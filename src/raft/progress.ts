@@ -36,7 +36,7 @@ export class Progress {
    * The entries from this index on are being read from disk for the follower. They are discarded if
    * `nextIndex` changes meanwhile.
    */
-  fetchingFrom: number | undefined
+  fetchingFromIndex: number | undefined
   /** The tick at which the leader last heard from the follower. */
   heardAt: number
   /** True if the follower's connection has closed, and no message has arrived from the follower since. */
@@ -75,7 +75,7 @@ export class Progress {
 
   /** Whether a message with entries may be sent. */
   maySend(windowBytes: number): boolean {
-    if (this.fetchingFrom === this.nextIndex || this.state === 'snapshot') return false
+    if (this.fetchingFromIndex === this.nextIndex || this.state === 'snapshot') return false
     return this.state === 'probe' ? !this.isProbeInFlight : this.#inFlightBytes < windowBytes
   }
 
@@ -140,7 +140,7 @@ export class Progress {
   startProbing(): void {
     this.state = 'probe'
     this.isProbeInFlight = false
-    this.fetchingFrom = undefined
+    this.fetchingFromIndex = undefined
     this.nextIndex = this.matchIndex + 1
     this.#inFlightAppends = []
     this.#inFlightBytes = 0

@@ -92,7 +92,7 @@ export class Raft {
   #leader: MemberId | undefined
   /**
    * A leader that this replica ignores for one term, because that leader lacks committed entries. That
-   * happens if the leader was restored from an old copy of its data (see `RaftStatus.aheadOf`).
+   * happens if the leader was restored from an old copy of its data (see `RaftStatus.outdatedLeader`).
    */
   #ignoredLeader: LeaderTerm | undefined
   /** True if this replica's latest campaign was triggered by a leadership transfer. */
@@ -140,13 +140,13 @@ export class Raft {
       commitIndex: this.#log.commitIndex,
       appliedIndex: this.#log.appliedIndex,
       unappliedBytes: this.#log.unappliedBytes,
-      transferring: this.#leadership?.isTransferring ?? false,
+      isTransferringLeadership: this.#leadership?.isTransferring ?? false,
       baseIndex: this.#log.base.index,
       isStateLost: this.#stateFeed.isStateLost,
-      installing: this.#stateFeed.isSnapshotPending,
+      isSnapshotPending: this.#stateFeed.isSnapshotPending,
       identity: this.#termAndVote.identity,
       rebuilding: this.#termAndVote.rebuilding,
-      aheadOf: this.#ignoredLeader?.term === this.term ? this.#ignoredLeader : undefined,
+      outdatedLeader: this.#ignoredLeader?.term === this.term ? this.#ignoredLeader : undefined,
     }
   }
 
@@ -191,7 +191,9 @@ export class Raft {
     if (this.#outbox.isSaving) return 0
     const leadership = this.#leadership
     const dueTick = leadership === undefined ? this.#election.nextPreVoteAt : leadership.nextWorkAt(this.#now)
-    return leadership !== undefined && this.#handover.isDue ? 0 : Math.max(0, dueTick - this.#now - 1)
+    return leadership !== undefined && this.#handover.shouldGiveUpLeadership
+      ? 0
+      : Math.max(0, dueTick - this.#now - 1)
   }
 
   /**
@@ -362,7 +364,7 @@ export class Raft {
    * even after a restart, because the response to the earlier request may still arrive.
    */
   readIndex(id: number): void {
-    if (this.#leadership !== undefined) this.#leadership.handleReadIndex({ from: this.#self, id })
+    if (this.#leadership !== undefined) this.#leadership.handleReadIndex({ requester: this.#self, id })
     // A replica that has lost its log sends no ReadIndex request. The leader would count the request as a
     // confirmation of its term, but this replica may have forgotten a vote in a later term (rule 19).
     else if (this.#leader !== undefined && !this.#termAndVote.isRebuilding)
@@ -472,7 +474,7 @@ export class Raft {
     if (request === undefined) return undefined
     const action: FetchAction = {
       type: 'fetch',
-      from: request.from,
+      from: request.fromIndex,
       to: this.#log.savedIndex,
       maxBytes: this.#options.appendBytes,
     }
@@ -481,14 +483,14 @@ export class Raft {
   }
 
   #tickLeader(leadership: Leadership, tickCount: number): void {
-    const hasNotTimedOut = leadership.tick(this.#now, tickCount)
+    const hasNoTransferTimedOut = leadership.tick(this.#now, tickCount)
     if (!leadership.hasQuorum(this.#now)) {
       this.#becomeFollower(this.term, undefined)
       // This replica has stepped down and knows no other leader, so it may vote for another candidate at
       // once. The other voters may still refuse their votes for a while, because they have received its last
       // heartbeats.
       this.#election.onQuorumLost()
-    } else if (this.#handover.tick(leadership, { now: this.#now, hasNotTimedOut }) === 'step-down') {
+    } else if (this.#handover.tick(leadership, { now: this.#now, hasNoTransferTimedOut }) === 'step-down') {
       this.#becomeFollower(this.term, undefined)
     }
   }
@@ -624,7 +626,7 @@ export class Raft {
       ...this.#options,
       term: this.term,
       log: this.#log,
-      now: this.#now,
+      electedAt: this.#now,
       isElectedByTransfer: this.#isCampaignFromTransfer,
       send: (to, body) => this.#send(to, body),
       answerRead: (read, index) => this.#answerRead(read, index),
@@ -673,7 +675,7 @@ export class Raft {
     if (this.#leadership !== undefined) {
       this.#leadership.recordContact(message.from, this.#now)
       this.#leadership.handleReadIndex({
-        from: message.from,
+        requester: message.from,
         id: message.id,
         isRequesterInLeaderTerm: message.term === this.term,
       })
@@ -683,8 +685,8 @@ export class Raft {
   }
 
   #answerRead(read: PendingRead, index: number | undefined): void {
-    if (read.from === this.#self) this.#readResults.push({ id: read.id, index })
-    else this.#send(read.from, { type: 'readIndexAnswer', id: read.id, index })
+    if (read.requester === this.#self) this.#readResults.push({ id: read.id, index })
+    else this.#send(read.requester, { type: 'readIndexAnswer', id: read.id, index })
   }
 
   // ── outgoing messages ────────────────────────────────────────────────────────────────────────────────────────

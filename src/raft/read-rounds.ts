@@ -3,10 +3,10 @@
 import type { MemberId } from './types.ts'
 
 export type PendingRead = {
-  readonly from: MemberId
+  readonly requester: MemberId
   readonly id: number
   /**
-   * True if `from` sent the request in the leader's term. For this read only, the request then counts as that
+   * True if `requester` sent the request in the leader's term. For this read only, the request then counts as that
    * member's heartbeat response.
    */
   readonly isRequesterInLeaderTerm?: boolean

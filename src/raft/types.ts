@@ -294,7 +294,7 @@ export type RaftStatus = {
   readonly appliedIndex: number
   readonly unappliedBytes: number
   /** True while this leader transfers leadership. It refuses proposals meanwhile. */
-  readonly transferring: boolean
+  readonly isTransferringLeadership: boolean
   /** The log begins after this index. */
   readonly baseIndex: number
   /**
@@ -306,7 +306,7 @@ export type RaftStatus = {
    * True while a snapshot has been accepted but not yet installed. It can become false without an install, if
    * applying the log has overtaken the snapshot meanwhile.
    */
-  readonly installing: boolean
+  readonly isSnapshotPending: boolean
   readonly identity: LogIdentity
   /**
    * Defined while this log replaces a lost log, and the cluster has not accepted it yet (see
@@ -317,7 +317,7 @@ export type RaftStatus = {
    * The leader of the current term, if it lacks entries that this replica has committed. That happens if the
    * leader was restored from an old copy of its data. This replica does not follow that leader.
    */
-  readonly aheadOf: LeaderTerm | undefined
+  readonly outdatedLeader: LeaderTerm | undefined
 }
 
 /** A term and its leader. */

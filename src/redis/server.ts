@@ -57,21 +57,21 @@ export class RedisServer {
     this.#context = {
       service,
       scripts,
-      combiner: new RequestCombiner(service, scripts),
+      requestCombiner: new RequestCombiner(service, scripts),
       logger,
       metrics: options.metrics,
-      feeds: new KeyChangeFeeds(service, logger),
+      keyChangeFeeds: new KeyChangeFeeds(service, logger),
       threadState: new ThreadState(this.#workers, options.queryThreads),
     }
     const connectionOptions = { server: this.#context, authTimeoutMs, maxCommandBytes }
-    service.budget.connectionLimiter.guard(server, {
-      accepted: (socket, client) => {
+    service.budget.connectionLimiter.limitConnectionsOf(server, {
+      onAccepted: (socket, client) => {
         const connection = new RedisConnection(socket, client, connectionOptions)
         this.#connections.add(connection)
         socket.once('close', () => this.#connections.delete(connection))
       },
       // The text is exactly the error of Redis itself, because client libraries recognize it.
-      refusal: () => '-ERR max number of clients reached\r\n',
+      formatRefusal: () => '-ERR max number of clients reached\r\n',
     })
   }
 

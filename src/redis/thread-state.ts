@@ -35,7 +35,7 @@ export type ListedClient = {
   readonly login: Login | undefined
   readonly isSubscribed: boolean
   /** Returns the client's line in `CLIENT LIST`. */
-  describe(): string
+  clientListLine(): string
 }
 
 /** Selects clients for `CLIENT LIST`. A client must match every field that is set. */
@@ -135,7 +135,7 @@ export class ThreadState {
       for (const client of this.clients) {
         if (tokenHash !== undefined && client.login?.tokenHash !== tokenHash) continue
         if (isSubscribed === !client.isSubscribed || ids?.has(client.id) === false) continue
-        clientLines += client.describe()
+        clientLines += client.clientListLine()
         if (clientLines.length > maxClientListBytes) return undefined
       }
       return clientLines

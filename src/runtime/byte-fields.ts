@@ -59,13 +59,13 @@ export function asciiAt(source: Buffer, start: number, end: number): string | un
   const length = end - start
   const hashOfSampledBytes =
     (source[start] ?? 0) * 7 + (source[start + (length >> 1)] ?? 0) * 3 + (source[end - 1] ?? 0)
-  const slot = (length * 31 + hashOfSampledBytes) & 255
-  const cachedString = recentStrings[slot] ?? ''
+  const cacheIndex = (length * 31 + hashOfSampledBytes) & 255
+  const cachedString = recentStrings[cacheIndex] ?? ''
   let isCacheHit = cachedString.length === length
   for (let n = 0; isCacheHit && n < length; n++) isCacheHit = cachedString.charCodeAt(n) === source[start + n]
   if (isCacheHit) return cachedString
   for (let at = start; at < end; at++) if ((source[at] ?? 0) >= 0x80) return undefined
   const text = source.toString('latin1', start, end)
-  recentStrings[slot] = text
+  recentStrings[cacheIndex] = text
   return text
 }

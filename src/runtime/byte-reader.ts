@@ -55,12 +55,12 @@ export class ByteReader {
   }
 
   /** Reads a byte string with a varint length prefix. Returns a view, not a copy. */
-  slice(): Buffer {
+  lengthPrefixedBytes(): Buffer {
     return this.take(this.varint())
   }
 
   /** Throws if unread bytes remain. */
-  finish(): void {
+  requireEnd(): void {
     if (this.remainingBytes !== 0) throw this.malformedError(`${this.remainingBytes} bytes too many`)
   }
 

@@ -5,61 +5,61 @@
 /** The queue is unbounded, so the caller must limit its size. An item must not be in the queue twice. */
 export class FairQueue<T> {
   /** The groups that have items, in the order in which they will be served. */
-  readonly #groups = new Map<string, Set<T>>()
-  readonly #groupOf = new Map<T, string>()
+  readonly #itemsByGroup = new Map<string, Set<T>>()
+  readonly #groupByItem = new Map<T, string>()
 
   /** The number of items in all groups. */
   get size(): number {
-    return this.#groupOf.size
+    return this.#groupByItem.size
   }
 
   /** The items in the order of their arrival. The caller may delete items meanwhile. */
   [Symbol.iterator](): Iterator<T> {
-    return this.#groupOf.keys()
+    return this.#groupByItem.keys()
   }
 
   /** Adds an item to the end of its group. A group that had no items is served after all others. */
   push(group: string, item: T): void {
-    if (this.#groupOf.has(item)) throw new Error('The item is in the queue already')
-    this.#groupOf.set(item, group)
-    const items = this.#groups.get(group)
-    if (items === undefined) this.#groups.set(group, new Set([item]))
+    if (this.#groupByItem.has(item)) throw new Error('The item is in the queue already')
+    this.#groupByItem.set(item, group)
+    const items = this.#itemsByGroup.get(group)
+    if (items === undefined) this.#itemsByGroup.set(group, new Set([item]))
     else items.add(item)
   }
 
   /** Returns the item that `shift` would remove, or undefined if the queue is empty. */
   peek(): T | undefined {
-    return this.#groups.values().next().value?.values().next().value
+    return this.#itemsByGroup.values().next().value?.values().next().value
   }
 
   /** The groups that have items, in the order in which they will be served. The list is a copy. */
   groups(): readonly string[] {
-    return [...this.#groups.keys()]
+    return [...this.#itemsByGroup.keys()]
   }
 
   /** Returns the oldest item of a group, for a caller that must skip groups which cannot be served now. */
   oldestOf(group: string): T | undefined {
-    return this.#groups.get(group)?.values().next().value
+    return this.#itemsByGroup.get(group)?.values().next().value
   }
 
   /** Moves a group behind all other groups. Does nothing if the group has no items. */
   moveToBack(group: string): void {
-    const items = this.#groups.get(group)
+    const items = this.#itemsByGroup.get(group)
     if (items === undefined) return
-    this.#groups.delete(group)
-    this.#groups.set(group, items)
+    this.#itemsByGroup.delete(group)
+    this.#itemsByGroup.set(group, items)
   }
 
   /** Removes and returns the oldest item of the next group. That group is then served after all others. */
   shift(): T | undefined {
-    const nextGroup = this.#groups.entries().next().value
+    const nextGroup = this.#itemsByGroup.entries().next().value
     if (nextGroup === undefined) return undefined
     const [group, items] = nextGroup
     const item = items.values().next().value as T
-    this.#groupOf.delete(item)
+    this.#groupByItem.delete(item)
     items.delete(item)
-    this.#groups.delete(group)
-    if (items.size > 0) this.#groups.set(group, items)
+    this.#itemsByGroup.delete(group)
+    if (items.size > 0) this.#itemsByGroup.set(group, items)
     return item
   }
 
@@ -68,12 +68,12 @@ export class FairQueue<T> {
    * items.
    */
   delete(item: T): boolean {
-    const group = this.#groupOf.get(item)
+    const group = this.#groupByItem.get(item)
     if (group === undefined) return false
-    this.#groupOf.delete(item)
-    const items = this.#groups.get(group)
+    this.#groupByItem.delete(item)
+    const items = this.#itemsByGroup.get(group)
     items?.delete(item)
-    if (items?.size === 0) this.#groups.delete(group)
+    if (items?.size === 0) this.#itemsByGroup.delete(group)
     return true
   }
 }

@@ -16,39 +16,39 @@ export type ScanRules = {
    * Makes the scan report where certain fields are in the input, so that the caller can decode them
    * separately. The selected fields have this name, and are in maps at this nesting depth.
    */
-  readonly selectedFields?: { readonly name: Buffer; readonly depth: number }
+  readonly fieldSelector?: { readonly name: Buffer; readonly depth: number }
   /**
    * If true, the scan refuses strings that are not valid UTF-8, and fields called `__proto__`. A decoder
    * would silently change such strings and field names.
    */
   readonly validatesStrings?: boolean
   /** Creates the error to throw, from a short description of the fault and the exceeded limit. */
-  readonly refuse: (fault: string, limit?: number) => Error
+  readonly createError: (fault: string, limit?: number) => Error
 }
 
 /** The result of a successful scan. */
 export type ScanResult = {
   /**
-   * The number of values in the input, not counting those inside the fields that `ScanRules.selectedFields`
+   * The number of values in the input, not counting those inside the fields that `ScanRules.fieldSelector`
    * selects.
    */
-  readonly values: number
+  readonly valueCount: number
   /**
-   * The byte ranges of the fields that `ScanRules.selectedFields` selects, from `start`, inclusive, to `end`,
+   * The byte ranges of the fields that `ScanRules.fieldSelector` selects, from `start`, inclusive, to `end`,
    * exclusive.
    */
-  readonly selectedFields: readonly { readonly start: number; readonly end: number }[]
+  readonly selectedFieldRanges: readonly { readonly start: number; readonly end: number }[]
 }
 
 /** The state of a scan in progress. */
-type Scan = {
+type ScanState = {
   readonly source: Buffer
   readonly rules: ScanRules
   readonly maxValues: number
-  values: number
-  /** How many of the counted values are inside the fields that `ScanRules.selectedFields` selects. */
+  valueCount: number
+  /** How many of the counted values are inside the fields that `ScanRules.fieldSelector` selects. */
   valuesInSelectedFields: number
-  readonly selectedFields: { readonly start: number; readonly end: number }[]
+  readonly selectedFieldRanges: { readonly start: number; readonly end: number }[]
 }
 
 /**
@@ -59,17 +59,28 @@ type Scan = {
  */
 export function scanPlainData(source: Buffer, start: number, rules: ScanRules): ScanResult {
   const { maxValues = Number.POSITIVE_INFINITY } = rules
-  const scan: Scan = { source, rules, maxValues, values: 0, valuesInSelectedFields: 0, selectedFields: [] }
+  const scan: ScanState = {
+    source,
+    rules,
+    maxValues,
+    valueCount: 0,
+    valuesInSelectedFields: 0,
+    selectedFieldRanges: [],
+  }
   const end = scanValue(scan, start, 0)
-  if (end !== source.length) throw rules.refuse('bytes after the value')
-  return { values: scan.values - scan.valuesInSelectedFields, selectedFields: scan.selectedFields }
+  if (end !== source.length) throw rules.createError('bytes after the value')
+  return {
+    valueCount: scan.valueCount - scan.valuesInSelectedFields,
+    selectedFieldRanges: scan.selectedFieldRanges,
+  }
 }
 
-function scanValue(scan: Scan, offset: number, depth: number): number {
-  const { maxDepth, refuse } = scan.rules
+function scanValue(scan: ScanState, offset: number, depth: number): number {
+  const { maxDepth, createError: refuse } = scan.rules
   if (depth > maxDepth) throw refuse(`nested too deeply, at most ${maxDepth} deep`, maxDepth)
-  scan.values += 1
-  if (scan.values > scan.maxValues) throw refuse(`it has more than ${scan.maxValues} values`, scan.maxValues)
+  scan.valueCount += 1
+  if (scan.valueCount > scan.maxValues)
+    throw refuse(`it has more than ${scan.maxValues} values`, scan.maxValues)
   const typeByte = byteAt(scan, offset)
   const nextOffset = offset + 1
   if (typeByte <= 0x7f || typeByte >= 0xe0) return nextOffset
@@ -116,33 +127,33 @@ function scanValue(scan: Scan, offset: number, depth: number): number {
     case 0xdf:
       return scanItems(scan, nextOffset + 4, { count: readLength(scan, nextOffset, 4), isMap: true, depth })
     default:
-      throw scan.rules.refuse(`MessagePack type 0x${typeByte.toString(16)}, which is not plain data`)
+      throw scan.rules.createError(`MessagePack type 0x${typeByte.toString(16)}, which is not plain data`)
   }
 }
 
 function scanItems(
-  scan: Scan,
+  scan: ScanState,
   start: number,
   items: { readonly count: number; readonly isMap: boolean; readonly depth: number },
 ): number {
   const { source, rules } = scan
   const minBytes = items.isMap ? items.count * 2 : items.count
-  if (minBytes > source.length - start) throw rules.refuse('more items than bytes')
+  if (minBytes > source.length - start) throw rules.createError('more items than bytes')
   let offset = start
   for (let at = 0; at < items.count; at++) {
     if (items.isMap) {
       const typeByte = byteAt(scan, offset)
       const isString = (typeByte >= 0xa0 && typeByte <= 0xbf) || (typeByte >= 0xd9 && typeByte <= 0xdb)
-      if (!isString) throw rules.refuse('a key that is not a string')
+      if (!isString) throw rules.createError('a key that is not a string')
       const end = scanValue(scan, offset, items.depth + 1)
       const nameRange = { offset, end }
       if (rules.validatesStrings === true && stringEquals(source, typeByte, nameRange, protoFieldName)) {
-        throw rules.refuse('a field called __proto__')
+        throw rules.createError('a field called __proto__')
       }
       offset = end
       if (
-        rules.selectedFields?.depth === items.depth &&
-        stringEquals(source, typeByte, nameRange, rules.selectedFields.name)
+        rules.fieldSelector?.depth === items.depth &&
+        stringEquals(source, typeByte, nameRange, rules.fieldSelector.name)
       ) {
         offset = scanSelectedField(scan, offset, items.depth + 1)
         continue
@@ -174,22 +185,22 @@ function stringHeaderSize(typeByte: number): number {
   return typeByte === 0xda ? 3 : 5
 }
 
-/** Scans the value of a field that `ScanRules.selectedFields` selects, and records its byte range. */
-function scanSelectedField(scan: Scan, start: number, depth: number): number {
-  const valuesBefore = scan.values
+/** Scans the value of a field that `ScanRules.fieldSelector` selects, and records its byte range. */
+function scanSelectedField(scan: ScanState, start: number, depth: number): number {
+  const valuesBefore = scan.valueCount
   const end = scanValue(scan, start, depth)
-  scan.valuesInSelectedFields += scan.values - valuesBefore
-  scan.selectedFields.push({ start, end })
+  scan.valuesInSelectedFields += scan.valueCount - valuesBefore
+  scan.selectedFieldRanges.push({ start, end })
   return end
 }
 
 /** Strings up to this length are first checked for ASCII in a loop, which is faster than calling `isUtf8`. */
 const maxAsciiLoopBytes = 64
 
-function scanText(scan: Scan, start: number, length: number): number {
+function scanText(scan: ScanState, start: number, length: number): number {
   const end = skip(scan, start, length)
   if (scan.rules.validatesStrings !== true || isShortAscii(scan.source, start, end)) return end
-  if (!isUtf8(scan.source.subarray(start, end))) throw scan.rules.refuse('a string that is not UTF-8')
+  if (!isUtf8(scan.source.subarray(start, end))) throw scan.rules.createError('a string that is not UTF-8')
   return end
 }
 
@@ -199,18 +210,18 @@ function isShortAscii(source: Buffer, start: number, end: number): boolean {
   return true
 }
 
-function byteAt({ source, rules }: Scan, offset: number): number {
+function byteAt({ source, rules }: ScanState, offset: number): number {
   const value = source[offset]
-  if (value === undefined) throw rules.refuse('bytes that end too early')
+  if (value === undefined) throw rules.createError('bytes that end too early')
   return value
 }
 
-function readLength({ source, rules }: Scan, offset: number, width: 1 | 2 | 4): number {
-  if (offset + width > source.length) throw rules.refuse('bytes that end too early')
+function readLength({ source, rules }: ScanState, offset: number, width: 1 | 2 | 4): number {
+  if (offset + width > source.length) throw rules.createError('bytes that end too early')
   return source.readUIntBE(offset, width)
 }
 
-function skip({ source, rules }: Scan, offset: number, bytes: number): number {
-  if (offset + bytes > source.length) throw rules.refuse('bytes that end too early')
+function skip({ source, rules }: ScanState, offset: number, bytes: number): number {
+  if (offset + bytes > source.length) throw rules.createError('bytes that end too early')
   return offset + bytes
 }

@@ -52,9 +52,9 @@ export type SpanStart = {
   readonly kind?: (typeof spanKinds)[keyof typeof spanKinds]
   readonly attributes?: Attributes
   /** The `traceparent` header that names the parent span in another process. */
-  readonly caller?: string | undefined
+  readonly callerTraceparent?: string | undefined
   /** The start time on the clock of `performance.now()`. Default: now. */
-  readonly at?: number
+  readonly startedAt?: number
 }
 
 /** Parses a W3C `traceparent` header. Returns undefined if it is invalid. */
@@ -69,7 +69,7 @@ export class Tracing {
   readonly #registry: OpenTelemetryRegistry
   readonly #provider: TracerProvider
   readonly #contextManager: ContextManager
-  readonly #scope: string
+  readonly #tracerName: string
 
   private constructor(
     registry: OpenTelemetryRegistry,
@@ -80,7 +80,7 @@ export class Tracing {
     this.#registry = registry
     this.#provider = trace
     this.#contextManager = contexts
-    this.#scope = scope
+    this.#tracerName = scope
   }
 
   /**
@@ -94,20 +94,31 @@ export class Tracing {
   }
 
   /** Starts a span as a child of the remote caller's span, or else of the active span. */
-  begin(name: string, { caller, at = performance.now(), ...options }: SpanStart): TracedSpan | undefined {
+  begin(
+    name: string,
+    { callerTraceparent, startedAt = performance.now(), ...options }: SpanStart,
+  ): TracedSpan | undefined {
     return this.runCatchingErrors(() => {
       const wallOffsetMs = wallClockOffsetMs()
-      const context = this.#parentContext(caller === undefined ? undefined : readTraceparent(caller))
-      const startTime = wallOffsetMs + at
-      const span = this.#provider.getTracer(this.#scope).startSpan(name, { ...options, startTime }, context)
+      const context = this.#parentContext(
+        callerTraceparent === undefined ? undefined : readTraceparent(callerTraceparent),
+      )
+      const startTime = wallOffsetMs + startedAt
+      const span = this.#provider
+        .getTracer(this.#tracerName)
+        .startSpan(name, { ...options, startTime }, context)
       return new TracedSpan(this, span, wallOffsetMs)
     })
   }
 
   /** Records a finished span as a child of `parent`. Times are in milliseconds since the epoch. */
-  add(name: string, parent: Span, { from, to }: { readonly from: number; readonly to: number }): void {
+  recordChildSpan(
+    name: string,
+    parent: Span,
+    { from, to }: { readonly from: number; readonly to: number },
+  ): void {
     const context = this.#contextManager.active().setValue(activeSpanContextKey, parent)
-    this.#provider.getTracer(this.#scope).startSpan(name, { startTime: from }, context).end(to)
+    this.#provider.getTracer(this.#tracerName).startSpan(name, { startTime: from }, context).end(to)
   }
 
   /**
@@ -125,7 +136,7 @@ export class Tracing {
     try {
       await (registeredProvider.getDelegate?.() ?? registeredProvider).forceFlush?.()
     } catch (error) {
-      this.#registry.diag?.error(`${this.#scope}: the last spans were lost`, error)
+      this.#registry.diag?.error(`${this.#tracerName}: the last spans were lost`, error)
     }
   }
 
@@ -137,7 +148,7 @@ export class Tracing {
     try {
       return run()
     } catch (error) {
-      this.#registry.diag?.error(`${this.#scope}: a span was lost`, error)
+      this.#registry.diag?.error(`${this.#tracerName}: a span was lost`, error)
       return undefined
     }
   }
@@ -190,7 +201,9 @@ export class TracedSpan {
   addChild(name: string, from: number, to: number): void {
     const start = this.#wallOffsetMs + from
     const end = this.#wallOffsetMs + to
-    this.#tracing.runCatchingErrors(() => this.#tracing.add(name, this.#span, { from: start, to: end }))
+    this.#tracing.runCatchingErrors(() =>
+      this.#tracing.recordChildSpan(name, this.#span, { from: start, to: end }),
+    )
   }
 
   end(): void {

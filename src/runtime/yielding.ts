@@ -133,14 +133,14 @@ export async function forEachGroupYielding<Item>(
   options: Abortable = {},
 ): Promise<void> {
   if (items.length <= itemsPerStep) return visit(items, 0)
-  const slice = new TimeSlice(realClock, options.signal)
+  const timeSlice = new TimeSlice(realClock, options.signal)
   for (let from = 0; from < items.length; from += itemsPerStep) {
     visit(items.slice(from, from + itemsPerStep), from)
-    if (slice.isOver) await slice.yield()
+    if (timeSlice.isOver) await timeSlice.yield()
   }
   // Yield after the last group too. The caller may go on to another long list, which starts a new time slice.
   // Without this yield, the two slices would block the event loop as one.
-  await slice.yield()
+  await timeSlice.yield()
 }
 
 /** Like `forEachGroupYielding`, but calls `visit` for each item. */

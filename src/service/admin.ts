@@ -38,11 +38,11 @@ import { hashSecret, newSecret } from './tokens.ts'
  * Identifies who sends an administrative command or a lease command. `idempotency` is the client's request
  * id, by which the cluster recognizes a retry.
  */
-export type ChangeCaller = { readonly permit: Permit; readonly idempotency: Idempotency | undefined }
+export type CommandCaller = { readonly permit: Permit; readonly idempotency: Idempotency | undefined }
 
 type NewStore = SettingsPatch & { readonly name: string; readonly maxValueBytes?: number | undefined }
 
-type UpdateResult = { readonly settings: SettingsDescription; readonly reply: Reply<'storeUpdated'> }
+type SettingsUpdateResult = { readonly settings: SettingsDescription; readonly reply: Reply<'storeUpdated'> }
 
 /** With `force`, the change is made even if the remaining voters may be too few for a quorum. */
 type ForceOption = { readonly force?: boolean | undefined }
@@ -100,7 +100,7 @@ export class Admin extends ServicePart {
   }
 
   async createStore(
-    caller: ChangeCaller,
+    caller: CommandCaller,
     request: NewStore,
   ): Promise<{ store: StoreDescription; reply: Reply<'storeCreated'> }> {
     requireRole(caller.permit.token, 'admin')
@@ -124,7 +124,11 @@ export class Admin extends ServicePart {
     return { store: this.#describeDefinition(definition), reply }
   }
 
-  async updateStore(caller: ChangeCaller, name: string, request: SettingsPatch): Promise<UpdateResult> {
+  async updateStore(
+    caller: CommandCaller,
+    name: string,
+    request: SettingsPatch,
+  ): Promise<SettingsUpdateResult> {
     requireRole(caller.permit.token, 'admin')
     const changes = parseChanges(request)
     const reply = await executeChange(this.node, caller, {
@@ -136,7 +140,7 @@ export class Admin extends ServicePart {
     return { settings: this.#settingsAfterUpdate(name, changes), reply }
   }
 
-  async dropStore(caller: ChangeCaller, name: string): Promise<Reply<'storeDropped'>> {
+  async dropStore(caller: CommandCaller, name: string): Promise<Reply<'storeDropped'>> {
     requireRole(caller.permit.token, 'admin')
     return executeChange(this.node, caller, {
       command: { type: 'dropStore', name },
@@ -166,26 +170,26 @@ export class Admin extends ServicePart {
 
   /** Creates a token. A retry returns no secret, because the secret of the first attempt is not stored. */
   async mintToken(
-    caller: ChangeCaller,
+    caller: CommandCaller,
     request: NewToken,
   ): Promise<{ secret?: string; expires: number | undefined; reply: Reply<'tokenMinted'> }> {
     requireRole(caller.permit.token, 'minter')
-    const { secret, minted } = parseNewToken(request)
+    const { secret, tokenDefinition } = parseNewToken(request)
     const reply = await executeChange(this.node, caller, {
-      command: { type: 'mintToken', minted },
+      command: { type: 'mintToken', minted: tokenDefinition },
       request,
       successType: 'tokenMinted',
       messages: {
-        'token-exists': `A token with the name ${minted.name} or with this secret already exists`,
+        'token-exists': `A token with the name ${tokenDefinition.name} or with this secret already exists`,
         'access-denied': 'This token may mint only within its own grants and TTL',
-        ...exceedsMinterMessages(minted.name),
+        ...exceedsMinterMessages(tokenDefinition.name),
       },
     })
-    const expires = await this.#tokenExpiryOf(minted.hash)
+    const expires = await this.#tokenExpiryOf(tokenDefinition.hash)
     return reply.replayed ? { expires, reply } : { secret, expires, reply }
   }
 
-  async revokeToken(caller: ChangeCaller, name: string): Promise<Reply<'tokenRevoked'>> {
+  async revokeToken(caller: CommandCaller, name: string): Promise<Reply<'tokenRevoked'>> {
     requireRole(caller.permit.token, 'minter')
     return executeChange(this.node, caller, {
       command: { type: 'revokeToken', name },
@@ -196,7 +200,7 @@ export class Admin extends ServicePart {
   }
 
   async updateToken(
-    caller: ChangeCaller,
+    caller: CommandCaller,
     name: string,
     request: TokenUpdate,
   ): Promise<Reply<'tokenUpdated'>> {
@@ -229,7 +233,7 @@ export class Admin extends ServicePart {
    * a secret.
    */
   async rotateToken(
-    caller: ChangeCaller,
+    caller: CommandCaller,
     { name, overlap, ttl }: { readonly name: string; readonly overlap?: string; readonly ttl?: string },
   ): Promise<{ secret?: string; tokenExpires?: number | undefined; reply: Reply<'tokenRotated'> }> {
     requireRole(caller.permit.token, 'minter')
@@ -262,7 +266,7 @@ export class Admin extends ServicePart {
     }))
   }
 
-  async updateApp(caller: ChangeCaller, app: string, request: SettingsPatch): Promise<UpdateResult> {
+  async updateApp(caller: CommandCaller, app: string, request: SettingsPatch): Promise<SettingsUpdateResult> {
     requireRole(caller.permit.token, 'admin')
     const changes = parseChanges(request)
     const reply = await executeChange(this.node, caller, {
@@ -274,7 +278,7 @@ export class Admin extends ServicePart {
     return { settings: this.#settingsAfterUpdate({ app, prefix: new Uint8Array() }, changes), reply }
   }
 
-  async removeApp(caller: ChangeCaller, app: string): Promise<Reply<'appRemoved'>> {
+  async removeApp(caller: CommandCaller, app: string): Promise<Reply<'appRemoved'>> {
     requireRole(caller.permit.token, 'admin')
     return executeChange(this.node, caller, {
       command: { type: 'removeApp', app },
@@ -455,7 +459,7 @@ export class Admin extends ServicePart {
  */
 export async function executeChange<Type extends Outcome['type']>(
   node: NodeApi,
-  { permit, idempotency }: ChangeCaller,
+  { permit, idempotency }: CommandCaller,
   action: {
     command: WithoutToken<AdminCommand> | LeaseAction
     request: unknown

@@ -35,7 +35,7 @@ type BatchOptions = {
   readonly dialect: InputDialect
   readonly idempotency: BatchIdempotency | undefined
   /** If true, this node serves the reads from its own state, without asking the leader. */
-  readonly stale: boolean
+  readonly allowsStaleReads: boolean
   /**
    * If set, this node serves the reads without asking the leader, provided that its state is at most this
    * stale.
@@ -58,13 +58,13 @@ type BatchReply = {
 }
 
 /**
- * One operation of the batch. `parsed` is the parsed operation, or the error if the operation is malformed.
+ * One operation of the batch. `operationOrError` is the parsed operation, or the error if the operation is malformed.
  * The client gets that error only if its token may access `target`. Otherwise it gets the authorization error.
  */
 type BatchItem = {
   readonly position: number
   readonly target: AccessTarget | undefined
-  readonly parsed: StandaloneOperation | TrivetError
+  readonly operationOrError: StandaloneOperation | TrivetError
 }
 
 type BatchRead = {
@@ -147,9 +147,9 @@ class BatchExecution {
    * linearizable.
    */
   #authorizeLocalReads(items: readonly BatchItem[]): Promise<Permit> | undefined {
-    const { stale, staleness } = this.#options
+    const { allowsStaleReads, staleness } = this.#options
     const { auth } = this.#service
-    if (stale) return auth.authorize({ ...this.#permit, mode: 'stale' })
+    if (allowsStaleReads) return auth.authorize({ ...this.#permit, mode: 'stale' })
     if (staleness === undefined || !items.some(({ target }) => target?.access === 'read')) return undefined
     return auth.authorize({ ...this.#permit, mode: 'read', staleness })
   }
@@ -160,9 +160,9 @@ class BatchExecution {
       // The key of a read is checked here, because reads are executed in groups, and one invalid key must not
       // fail its group.
       if (!isWrite(parsed.operation)) checkKey(parsed.operation.key, this.#service.limits)
-      return { position, target: targetOf(parsed.operation), parsed }
+      return { position, target: targetOf(parsed.operation), operationOrError: parsed }
     } catch (error) {
-      return { position, target: rawTargetOf(rawOperation), parsed: requireTrivetError(error) }
+      return { position, target: rawTargetOf(rawOperation), operationOrError: requireTrivetError(error) }
     }
   }
 
@@ -187,7 +187,7 @@ class BatchExecution {
     const reads: BatchRead[] = []
     const writes: BatchWrite[] = []
     for (const item of items) {
-      const { position, target, parsed } = item
+      const { position, target, operationOrError: parsed } = item
       let permit: Permit | undefined
       try {
         permit = target === undefined ? batchPermit : authorize(target)
@@ -299,7 +299,7 @@ class BatchExecution {
 /**
  * The last operation on a key among those assigned so far: whether it is a write, and the index of its step.
  */
-type LatestOperation = { readonly isWriteOperation: boolean; readonly step: number }
+type LatestOperation = { readonly isWriteOperation: boolean; readonly stepIndex: number }
 
 /**
  * Splits the operations into steps that run one after another. The operations within a step run in parallel.
@@ -312,7 +312,8 @@ function splitIntoSteps(items: readonly BatchItem[]): readonly (readonly BatchIt
   const steps: BatchItem[][] = [[]]
   const latestByKey = new Map<string, LatestOperation>()
   for (const item of items) {
-    const step = item.parsed instanceof TrivetError ? 0 : assignStep(item.parsed, latestByKey)
+    const step =
+      item.operationOrError instanceof TrivetError ? 0 : assignStep(item.operationOrError, latestByKey)
     const stepItems = steps[step]
     if (stepItems === undefined) steps[step] = [item]
     else stepItems.push(item)
@@ -325,9 +326,9 @@ function assignStep({ operation }: StandaloneOperation, latestByKey: Map<string,
   const storeAndKey = `${store}/${Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')}`
   const isWriteOperation = isWrite(operation)
   const previousOperation = latestByKey.get(storeAndKey)
-  if (previousOperation?.isWriteOperation === isWriteOperation) return previousOperation.step
-  const step = previousOperation === undefined ? 0 : previousOperation.step + 1
-  latestByKey.set(storeAndKey, { isWriteOperation, step })
+  if (previousOperation?.isWriteOperation === isWriteOperation) return previousOperation.stepIndex
+  const step = previousOperation === undefined ? 0 : previousOperation.stepIndex + 1
+  latestByKey.set(storeAndKey, { isWriteOperation, stepIndex: step })
   return step
 }
 

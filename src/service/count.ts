@@ -17,7 +17,7 @@ export type CountQuery = Omit<KeyRange, 'store' | 'reverse'> & { readonly limit?
  */
 export class KeyCounter {
   readonly #scan: Scan
-  readonly #grouping: DelimiterOptions
+  readonly #delimiterOptions: DelimiterOptions
   readonly #maxPrefixes: number
   #keyCount = 0
   #totalBytes = 0
@@ -39,7 +39,7 @@ export class KeyCounter {
 
   private constructor(scan: Scan, grouping: DelimiterOptions, limit: number) {
     this.#scan = scan
-    this.#grouping = grouping
+    this.#delimiterOptions = grouping
     this.#maxPrefixes = limit
   }
 
@@ -60,7 +60,7 @@ export class KeyCounter {
       return undefined
     }
     const totals = { count: this.#keyCount, bytes: this.#totalBytes, revision: this.revision }
-    if (this.#grouping.delimiters === undefined) return totals
+    if (this.#delimiterOptions.delimiters === undefined) return totals
     this.#finishCurrentPrefix()
     this.#keepLargestPrefixes()
     return { ...totals, prefixes: this.#largestPrefixes }
@@ -86,7 +86,7 @@ export class KeyCounter {
     const keyAndValueBytes = item.key.length + valueSize(item)
     this.#keyCount += 1
     this.#totalBytes += keyAndValueBytes
-    const prefix = commonPrefix(item.key, this.#grouping)
+    const prefix = commonPrefix(item.key, this.#delimiterOptions)
     if (prefix === undefined) return
     if (this.#currentPrefix?.prefix.equals(prefix) === false) this.#finishCurrentPrefix()
     this.#currentPrefix ??= { prefix, count: 0, bytes: 0 }

@@ -117,7 +117,11 @@ export async function purgeHistoryStep({ history }: Service, request: PurgeReque
   const cursorCodec = cursorCodecOf('purge', request)
   const after = cursorCodec.requestCursorContent && decodePosition(cursorCodec.requestCursorContent).revision
   const key = Buffer.from(request.parameters.key ?? '')
-  const { purged, next } = await history.purge(request.permit, { key, owner: request.owner, after })
+  const { purged, resumeAfterRevision: next } = await history.purge(request.permit, {
+    key,
+    owner: request.owner,
+    afterRevision: after,
+  })
   return {
     purged,
     cursor: next === undefined ? undefined : cursorCodec.encode(encodePosition({ revision: next, n: 0 })),

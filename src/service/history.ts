@@ -63,13 +63,13 @@ export class History extends ServicePart {
     {
       key,
       owner,
-      after = 0,
+      afterRevision = 0,
     }: {
       readonly key: Uint8Array
       readonly owner?: KeyOwner | undefined
-      readonly after?: number | undefined
+      readonly afterRevision?: number | undefined
     },
-  ): Promise<{ readonly purged: number; readonly next: number | undefined }> {
+  ): Promise<{ readonly purged: number; readonly resumeAfterRevision: number | undefined }> {
     requireRole(permit.token, 'admin')
     checkKey(key, this.limits)
     const purgeDeadline = (this.clock.monotonic() + permit.deadline) / 2
@@ -83,7 +83,7 @@ export class History extends ServicePart {
       purgedKey: key,
     } as const
     let purgedCount = 0
-    let resumeAfterRevision = after
+    let resumeAfterRevision = afterRevision
     do {
       const result = await this.node.execute({ ...command, after: resumeAfterRevision }, permit)
       const stepOutcome = new Reply(
@@ -95,7 +95,10 @@ export class History extends ServicePart {
       purgedCount += stepOutcome.purged
       resumeAfterRevision = stepOutcome.revision
     } while (resumeAfterRevision !== 0 && this.clock.monotonic() < purgeDeadline)
-    return { purged: purgedCount, next: resumeAfterRevision === 0 ? undefined : resumeAfterRevision }
+    return {
+      purged: purgedCount,
+      resumeAfterRevision: resumeAfterRevision === 0 ? undefined : resumeAfterRevision,
+    }
   }
 
   async #readPage<Query extends Extract<HistoryQuery, { type: 'changes' | 'changedKeys' }>>(

@@ -10,7 +10,7 @@ import { identityOf, nameOfIdentity } from '../store/model/identity.ts'
 import type { LeaseAction, LeaseOutcome, LeaseStatus } from '../store/model/leases.ts'
 import { appOf, namespaceOf, selfStoreName } from '../store/model/namespaces.ts'
 import type { Principal } from '../store/model/tokens.ts'
-import { type ChangeCaller, executeChange } from './admin.ts'
+import { type CommandCaller, executeChange } from './admin.ts'
 import { ServicePart } from './context.ts'
 import { parseBoundedDuration, parseLeaseId } from './input/expiry.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -26,7 +26,7 @@ export class Leases extends ServicePart {
    * Creates a lease with the TTL `ttl`. Each attempt generates a new lease id, but a retry returns the lease
    * that the first attempt created. So callers must read the id from the outcome, with `grantedLeaseId`.
    */
-  async grant(caller: ChangeCaller, ttl: string): Promise<Reply<'leaseGranted'>> {
+  async grant(caller: CommandCaller, ttl: string): Promise<Reply<'leaseGranted'>> {
     const { name, principal } = caller.permit.token
     if (!mayWriteAnyKey(principal))
       throw new TrivetError('access-denied', `The token ${name} must have a grant to write to create a lease`)
@@ -38,11 +38,11 @@ export class Leases extends ServicePart {
     )
   }
 
-  async renew(caller: ChangeCaller, id: string): Promise<Reply<'leaseRenewed'>> {
+  async renew(caller: CommandCaller, id: string): Promise<Reply<'leaseRenewed'>> {
     return this.#execute(caller, { type: 'renewLease', lease: parseLeaseId(id) }, 'leaseRenewed')
   }
 
-  async revoke(caller: ChangeCaller, id: string): Promise<Reply<'leaseRevoked'>> {
+  async revoke(caller: CommandCaller, id: string): Promise<Reply<'leaseRevoked'>> {
     return this.#execute(caller, { type: 'revokeLease', lease: parseLeaseId(id) }, 'leaseRevoked')
   }
 
@@ -74,7 +74,7 @@ export class Leases extends ServicePart {
   }
 
   async #execute<Type extends LeaseOutcome['type']>(
-    caller: ChangeCaller,
+    caller: CommandCaller,
     command: LeaseAction,
     successType: Type,
   ): Promise<Reply<Type>> {

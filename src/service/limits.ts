@@ -20,7 +20,7 @@ export type Limits = {
   readonly atomicKeys?: number
 }
 
-export type Bounds = Pick<KeyRange, 'prefix' | 'start' | 'end'>
+export type KeyRangeBounds = Pick<KeyRange, 'prefix' | 'start' | 'end'>
 
 /** Throws `invalid-key` unless the key is UTF-8 within the limit. */
 export function checkKey(key: Uint8Array, { keyBytes: limit }: Limits): void {
@@ -37,7 +37,7 @@ export function malformedKey(): TrivetError {
 }
 
 /** Throws `invalid-request` for a bound that is longer than any key. */
-export function checkBounds(bounds: Bounds, { keyBytes: limit }: Limits): void {
+export function checkBounds(bounds: KeyRangeBounds, { keyBytes: limit }: Limits): void {
   for (const field of ['prefix', 'start', 'end'] as const) {
     const actualBytes = bounds[field]?.length ?? 0
     if (actualBytes > limit)
@@ -65,7 +65,9 @@ export function checkAtomicKeys(count: number, { atomicKeys: limit }: Limits): v
 }
 
 /** Converts the bounds of a range to bytes. An empty string means that there is no bound. */
-export function boundsOf(texts: { readonly [Name in keyof Bounds]?: string | undefined }): Bounds {
+export function boundsOf(
+  texts: { readonly [Name in keyof KeyRangeBounds]?: string | undefined },
+): KeyRangeBounds {
   const toBytes = (text: string | undefined) => (text ? Buffer.from(text) : undefined)
   return { prefix: toBytes(texts.prefix), start: toBytes(texts.start), end: toBytes(texts.end) }
 }

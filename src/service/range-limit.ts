@@ -7,20 +7,20 @@
 
 import type { Budget } from '../budget/budget.ts'
 import { memoryWaitOptionsForWrite } from '../budget/costs.ts'
-import { itemBytes } from '../budget/reserved-page.ts'
+import { listedItemOverheadBytes } from '../budget/reserved-page.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Operation } from '../store/model/commands.ts'
 import { formatLimits } from '../store/model/limits.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
-import type { Bounds } from './limits.ts'
+import type { KeyRangeBounds } from './limits.ts'
 import type { Permit } from './permit.ts'
 import { scanPageLimits } from './reads.ts'
 
-type StoreRange = Bounds & { readonly store: string }
+type StoreRange = KeyRangeBounds & { readonly store: string }
 
 /** The memory to reserve for one page of keys, in bytes. */
-const pageMemoryBytes = scanPageLimits.maxBytes + scanPageLimits.limit * itemBytes
+const pageMemoryBytes = scanPageLimits.maxBytes + scanPageLimits.limit * listedItemOverheadBytes
 
 /**
  * Checks range deletes against the key limit. The caller must have authorized the deletes. `checkRange` and
@@ -40,12 +40,12 @@ export class RangeDeleteLimit extends ServicePart {
    * Whether the setting `limits.atomicKeys` is stricter than the fixed limit of the log format. Callers need
    * these checks only then, because the state machine enforces the fixed limit itself.
    */
-  get isBelowFormatLimit(): boolean {
+  get isStricterThanLogFormat(): boolean {
     return this.#maxKeys < formatLimits.rangeKeys
   }
 
   /** Rejects if a range of the permit's store has more keys than the limit. */
-  checkRange(permit: Permit, bounds: Bounds): Promise<void> {
+  checkRange(permit: Permit, bounds: KeyRangeBounds): Promise<void> {
     return this.#checkRanges(permit, [{ ...bounds, store: permit.store }])
   }
 

@@ -11,7 +11,7 @@ import { forEachGroupYielding, forEachYielding, itemsPerStep } from '../runtime/
 import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { KeyRange, KeyReader, ListPage, ListQuery } from '../store/model/reads.ts'
 import { ServicePart } from './context.ts'
-import { type Bounds, checkBounds, checkDelimiters, checkKey } from './limits.ts'
+import { checkBounds, checkDelimiters, checkKey, type KeyRangeBounds } from './limits.ts'
 import { PastState } from './past-state.ts'
 import type { Permit } from './permit.ts'
 import { invalid } from './refusals.ts'
@@ -263,7 +263,7 @@ export class Reads extends ServicePart {
     await this.auth.reauthorizeKeys(permit, keys)
   }
 
-  #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {
+  #checkRange(permit: Permit, bounds: KeyRangeBounds & Pick<KeyRange, 'delimiters'>): void {
     requireReadAccess(permit, [bounds.prefix ?? emptyPrefix])
     checkBounds(bounds, this.limits)
     checkDelimiters(bounds.delimiters)

@@ -18,7 +18,7 @@ export class Reply<Type extends Outcome['type']> {
   readonly timing: WriteTiming
   readonly #successType: Type
   readonly #sender: CommandSender
-  readonly #messages: MessageOverrides | undefined
+  readonly #messageOverrides: MessageOverrides | undefined
 
   constructor(result: CommandResult, successType: Type, sender: CommandSender, messages?: MessageOverrides) {
     this.outcome = result.outcome
@@ -26,7 +26,7 @@ export class Reply<Type extends Outcome['type']> {
     this.timing = result.timing
     this.#successType = successType
     this.#sender = sender
-    this.#messages = messages
+    this.#messageOverrides = messages
   }
 
   /** Whether the request was a retry, and the outcome is that of its first attempt. */
@@ -38,7 +38,7 @@ export class Reply<Type extends Outcome['type']> {
   unwrap(): Extract<Outcome, { type: Type }> {
     const { outcome } = this
     if (isOutcome(outcome, this.#successType)) return outcome
-    if (outcome.type === 'refused') throw errorForRefusal(outcome, this.#sender, this.#messages)
+    if (outcome.type === 'refused') throw errorForRefusal(outcome, this.#sender, this.#messageOverrides)
     // The outcome has the wrong type if the client has used one sequence number of its session for two kinds
     // of writes. The cluster takes the second write for a retry, and returns the outcome of the first.
     if (this.replayed) {

@@ -121,7 +121,7 @@ export class Transactions extends ServicePart {
         valueLimitsByStore.get(part.store) ?? limits.valueBytes,
       )
     mapConditionsAndOperations(transaction, () => undefined, checkValue)
-    if (this.#rangeLimit.isBelowFormatLimit) {
+    if (this.#rangeLimit.isStricterThanLogFormat) {
       // Both branches are checked, because only the state machine knows which branch is taken.
       await this.#rangeLimit.checkBranch(permit, transaction.onSuccess)
       await this.#rangeLimit.checkBranch(permit, transaction.onFailure)

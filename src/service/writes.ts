@@ -7,7 +7,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
 import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
-import { type Bounds, checkBounds, checkKey, checkValueSize } from './limits.ts'
+import { checkBounds, checkKey, checkValueSize, type KeyRangeBounds } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
 import type { RangeDeleteLimit } from './range-limit.ts'
@@ -89,7 +89,7 @@ export class Writes extends ServicePart {
   /** Deletes a range of the permit's store atomically. Without bounds, it deletes all keys of the store. */
   async deleteRange(
     initialPermit: Permit,
-    bounds: Bounds,
+    bounds: KeyRangeBounds,
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
     const { prefix = new Uint8Array(0), start, end } = bounds
@@ -98,7 +98,7 @@ export class Writes extends ServicePart {
       : await this.auth.reauthorizeAfterBarrier(initialPermit)
     permit.requireGrant('read-write', prefix)
     checkBounds(bounds, this.limits)
-    if (this.#rangeLimit.isBelowFormatLimit) await this.#rangeLimit.checkRange(permit, bounds)
+    if (this.#rangeLimit.isStricterThanLogFormat) await this.#rangeLimit.checkRange(permit, bounds)
     this.auth.tokenLoad.countWrites(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {

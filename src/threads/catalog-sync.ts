@@ -60,14 +60,14 @@ export class CatalogSync {
   }
 
   /** Returns and clears the list of changed tokens. The caller must send them. */
-  takeTokens(): ThreadMessage['tokens'] {
+  takeChangedTokens(): ThreadMessage['changedTokens'] {
     const tokens = this.#tokensToSend
     this.#tokensToSend = []
     return tokens
   }
 
   /** Returns and clears the list of changed stores. The caller must send them. */
-  takeStores(): ThreadMessage['stores'] {
+  takeChangedStores(): ThreadMessage['changedStores'] {
     const stores = this.#storesToSend
     this.#storesToSend = []
     return stores

@@ -29,9 +29,9 @@ export type ThreadOptions = {
   /** The index of this thread, from 0 to `threadCount` - 1. */
   readonly threadIndex: number
   readonly threadCount: number
-  readonly budget: BudgetMemory
+  readonly budgetMemory: BudgetMemory
   /** Whether every request is logged. */
-  readonly debug: boolean
+  readonly logsRequests: boolean
 }
 
 export type ClientThreadMethods = {
@@ -50,7 +50,7 @@ export type ClientThreadMethods = {
   setLogins(rules: readonly LoginRule[]): void
   count(): Promise<ServerCounters>
   /** Sets whether every request is logged. */
-  debug(isWanted: boolean): void
+  debug(shouldLogRequests: boolean): void
 }
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'

@@ -53,13 +53,13 @@ import {
 const maxRetainedMessageBytes = 256 * 1024
 
 /** An open scan, watch or backup, whose parts the client thread requests one by one. */
-type Stream = {
+type OpenStream = {
   readonly next: () => Promise<StreamPart | undefined>
   readonly end: () => Promise<unknown>
   readonly endWithClosingEvent?: () => void
 }
 
-type Deadline = { readonly until: EpochTime }
+type DeadlineParam = { readonly epochDeadline: EpochTime }
 
 /**
  * The methods of `NodeApi` that take one argument and wait options. One generic RPC method forwards them all.
@@ -74,7 +74,7 @@ export type ForwardedMethodName =
  */
 export type RpcMethods = ReturnType<NodeHost['handlers']> & {
   barrier(
-    params: Deadline & ReadTarget & { readonly staleness: Staleness | undefined },
+    params: DeadlineParam & ReadTarget & { readonly staleness: Staleness | undefined },
   ): { readonly item: ItemOrMetadata | undefined } | undefined
 }
 
@@ -101,7 +101,7 @@ export class NodeHost {
   readonly #catalogSync: CatalogSync
   readonly #responseBatcher: ResponseBatcher
   readonly #handlers: Omit<RpcMethods, 'barrier'>
-  readonly #streams = new Map<StreamId, Stream>()
+  readonly #openStreamsById = new Map<StreamId, OpenStream>()
   readonly #requestedChunks = new Map<StreamId, RequestedChunk>()
   #lastStreamId = 0
   /**
@@ -146,8 +146,8 @@ export class NodeHost {
     for (const { reject } of this.#requestedChunks.values())
       reject(new Error('The client thread that received the restore has ended'))
     this.#requestedChunks.clear()
-    const streams = [...this.#streams.values()]
-    this.#streams.clear()
+    const streams = [...this.#openStreamsById.values()]
+    this.#openStreamsById.clear()
     await Promise.allSettled(streams.map(({ end }) => end()))
   }
 
@@ -182,7 +182,7 @@ export class NodeHost {
       items = nextPart
       itemCount += nextPart.length
     }
-    return { items, count: itemCount }
+    return { items, totalItemCount: itemCount }
   }
 
   /**
@@ -228,33 +228,33 @@ export class NodeHost {
       execute: (
         {
           commands,
-          until,
+          epochDeadline,
           trace,
-        }: Deadline & { commands: (Uint8Array | ErrorMessage)[]; trace: string | undefined },
+        }: DeadlineParam & { commands: (Uint8Array | ErrorMessage)[]; trace: string | undefined },
         id: number,
       ) =>
         // Take the commands out of the request object (`splice`). The request lives until the call ends, and
         // its commands would keep the whole message in memory.
         node
           .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
-            deadline: deadlineOf(until),
+            deadline: deadlineOf(epochDeadline),
             trace,
           })
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),
           ),
       revision: async (
-        { until, revision, ...target }: Deadline & ReadTarget & { revision: number },
+        { epochDeadline, revision, ...target }: DeadlineParam & ReadTarget & { revision: number },
         id: number,
       ) => {
         await node.waitForRevision(revision, {
-          deadline: deadlineOf(until),
+          deadline: deadlineOf(epochDeadline),
           signal: this.#newAbortSignal(id),
         })
         this.#catalogSync.syncTokenAndStore(target)
       },
-      clearExpired: async ({ until, ...target }: Deadline & ReadTarget) => {
-        await node.clearExpired({ deadline: deadlineOf(until) })
+      clearExpired: async ({ epochDeadline, ...target }: DeadlineParam & ReadTarget) => {
+        await node.clearExpired({ deadline: deadlineOf(epochDeadline) })
         this.#catalogSync.syncTokenAndStore(target)
       },
       grants: (target: ReadTarget) => this.#catalogSync.syncTokenAndStore(target),
@@ -331,14 +331,14 @@ export class NodeHost {
         return this.#addStream({ next: () => nextPartOf(chunks), end: () => chunks.return() })
       },
       /** Returns the next part of a stream, or undefined when the stream has ended. */
-      next: (id: StreamId) => this.#streams.get(id)?.next(),
+      next: (id: StreamId) => this.#openStreamsById.get(id)?.next(),
       end: async (id: StreamId) => {
-        const stream = this.#streams.get(id)
-        this.#streams.delete(id)
+        const stream = this.#openStreamsById.get(id)
+        this.#openStreamsById.delete(id)
         await stream?.end()
       },
       /** Ends a watch with the event `closing`, after the events that are already queued. */
-      closing: (id: StreamId) => this.#streams.get(id)?.endWithClosingEvent?.(),
+      closing: (id: StreamId) => this.#openStreamsById.get(id)?.endWithClosingEvent?.(),
       /**
        * Restores a backup that the client thread is receiving. The node's thread asks for one chunk at a time
        * with a `wanted` message, and the client thread answers by calling `chunk`.
@@ -361,12 +361,13 @@ export class NodeHost {
         if (error === undefined) chunkRequest?.resolve(chunk)
         else chunkRequest?.reject(errorOf(error))
       },
-      forward: ([name, argument, until, options]: [
+      forward: ([name, argument, epochDeadline, options]: [
         ForwardedMethodName,
         unknown,
         EpochTime,
         object,
-      ]): Promise<unknown> => node[name](argument as never, { ...options, deadline: deadlineOf(until) }),
+      ]): Promise<unknown> =>
+        node[name](argument as never, { ...options, deadline: deadlineOf(epochDeadline) }),
       checkLogin: (check: LoginCheck) => node.checkLogin(check),
       realTime: () => node.realTime(),
       recordAudit: (report: TokenReport) => node.audit.record(report),
@@ -388,13 +389,13 @@ export class NodeHost {
    * same staleness. One barrier is enough, because it begins after all of them have arrived.
    */
   async #serveReads(requests: readonly BarrierRequest[], extraValueBytes: number): Promise<void> {
-    const deadline = deadlineOf(Math.min(...requests.map(({ params: { until } }) => until)))
+    const deadline = deadlineOf(Math.min(...requests.map(({ params: { epochDeadline } }) => epochDeadline)))
     try {
       await this.#node.barrier({ deadline, reads: requests.length, staleness: requests[0]?.params.staleness })
     } catch (error) {
       const now = performance.now()
-      const failsWithBarrierError = ({ params: { until } }: BarrierRequest) =>
-        now < deadline || deadlineOf(until) <= now
+      const failsWithBarrierError = ({ params: { epochDeadline } }: BarrierRequest) =>
+        now < deadline || deadlineOf(epochDeadline) <= now
       for (const { id } of requests.filter(failsWithBarrierError))
         this.#responseBatcher.add({ id, error: errorMessageOf(error) })
       const requestsWithTimeLeft = requests.filter((one) => !failsWithBarrierError(one))
@@ -444,9 +445,9 @@ export class NodeHost {
     }
   }
 
-  #addStream(stream: Stream): StreamId {
+  #addStream(stream: OpenStream): StreamId {
     this.#lastStreamId += 1
-    this.#streams.set(this.#lastStreamId, stream)
+    this.#openStreamsById.set(this.#lastStreamId, stream)
     return this.#lastStreamId
   }
 

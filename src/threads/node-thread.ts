@@ -37,7 +37,7 @@ export class NodeThreadClient {
   readonly #chunkSourcesByRestoreId = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #lastRequestId = 0
   #lastRestoreId = 0
-  nodeStatus: Omit<ThreadMessage, 'responses' | 'tokens' | 'stores' | 'hasMoreStores'> = {
+  nodeStatus: Omit<ThreadMessage, 'responses' | 'changedTokens' | 'changedStores' | 'hasMoreStores'> = {
     revision: 0,
     lastApplied: 0,
     leader: undefined,
@@ -48,14 +48,14 @@ export class NodeThreadClient {
     clusterId: undefined,
   }
   /** When the last message from the node's thread arrived, by `performance.now()`. */
-  receivedAt = 0
+  lastMessageReceivedAt = 0
   /**
    * True while the node's thread is still sending a long series of changed stores. Until then, this thread's
    * copy of the stores is incomplete.
    */
   hasMoreStores = false
   /** The script evaluators that are registered on this thread. Only the first evaluator gets work. */
-  readonly evaluators = new Set<ScriptEvaluationStarter>()
+  readonly scriptEvaluators = new Set<ScriptEvaluationStarter>()
   readonly tokens = new Map<string, Token>()
   readonly stores = new Map<string, StoreStatus>()
   /**
@@ -98,16 +98,16 @@ export class NodeThreadClient {
     })
   }
 
-  #onMessage({ responses, tokens, stores, hasMoreStores, ...status }: ThreadMessage): void {
+  #onMessage({ responses, changedTokens, changedStores, hasMoreStores, ...status }: ThreadMessage): void {
     this.nodeStatus = status
-    this.receivedAt = performance.now()
+    this.lastMessageReceivedAt = performance.now()
     this.hasMoreStores = hasMoreStores
     if (status.clusterId === undefined) {
       this.tokens.clear()
       this.stores.clear()
     }
-    applyChanges(this.tokens, tokens)
-    applyChanges(this.stores, stores)
+    applyChanges(this.tokens, changedTokens)
+    applyChanges(this.stores, changedStores)
     for (const response of responses) {
       if ('wanted' in response) {
         void this.#sendChunk(response.wanted)
@@ -116,7 +116,7 @@ export class NodeThreadClient {
       if ('evaluation' in response) {
         // The node's thread has assigned scripts to this thread. If the last evaluator has just been removed,
         // drop the assignment. The node's thread will notice, and start the evaluation again.
-        const [evaluator] = this.evaluators
+        const [evaluator] = this.scriptEvaluators
         evaluator?.(response.evaluation)
         continue
       }

@@ -64,8 +64,9 @@ import {
  */
 const maxCatalogAgeMs = 50
 
-function requireAllItems<Item>({ items = [], count = 0 }: Partial<LongList<Item>>): readonly Item[] {
-  if (items.length !== count) throw new Error('A message with a part of a list was lost between threads')
+function requireAllItems<Item>({ items = [], totalItemCount = 0 }: Partial<LongList<Item>>): readonly Item[] {
+  if (items.length !== totalItemCount)
+    throw new Error('A message with a part of a list was lost between threads')
   return items
 }
 
@@ -214,7 +215,9 @@ export class RemoteNode implements NodeApi {
   }
 
   get time(): number {
-    return Math.floor(this.#nodeThread.nodeStatus.time + performance.now() - this.#nodeThread.receivedAt)
+    return Math.floor(
+      this.#nodeThread.nodeStatus.time + performance.now() - this.#nodeThread.lastMessageReceivedAt,
+    )
   }
 
   get clockJump(): ClockJump | undefined {
@@ -244,21 +247,21 @@ export class RemoteNode implements NodeApi {
     const encodedCommands = encodeEach(commands, this.commandVersion).map((bytes) =>
       bytes instanceof Uint8Array ? bytes : errorMessageOf(bytes),
     )
-    const params = { commands: encodedCommands, until: epochTimeOf(deadline), trace }
+    const params = { commands: encodedCommands, epochDeadline: epochTimeOf(deadline), trace }
     return this.#nodeThread.call('execute', params, signal).then((message) => {
-      if (message.count === undefined) return resultsOf(message)
+      if (message.totalItemCount === undefined) return resultsOf(message)
       const values = requireAllItems(message).values()
       return resultsOf(mapReadValues(message, (empty) => values.next().value ?? empty))
     })
   }
 
   addEvaluator(evaluator: ScriptEvaluationStarter): () => void {
-    const { evaluators } = this.#nodeThread
-    evaluators.add(evaluator)
+    const { scriptEvaluators } = this.#nodeThread
+    scriptEvaluators.add(evaluator)
     void this.#nodeThread.call('evaluates', true)
     return () => {
-      evaluators.delete(evaluator)
-      void this.#nodeThread.call('evaluates', evaluators.size > 0)
+      scriptEvaluators.delete(evaluator)
+      void this.#nodeThread.call('evaluates', scriptEvaluators.size > 0)
     }
   }
 
@@ -275,7 +278,7 @@ export class RemoteNode implements NodeApi {
     key,
   }: BarrierOptions & ReadTarget): Promise<void> {
     const params = {
-      until: epochTimeOf(deadline),
+      epochDeadline: epochTimeOf(deadline),
       staleness,
       tokenHash,
       store,
@@ -295,19 +298,25 @@ export class RemoteNode implements NodeApi {
     if (key !== undefined) this.#nodeThread.itemsReadAhead.delete(key)
     await this.#nodeThread.call(
       'revision',
-      { revision, until: epochTimeOf(deadline), tokenHash, store },
+      { revision, epochDeadline: epochTimeOf(deadline), tokenHash, store },
       signal,
     )
   }
 
   async clearExpired({ deadline, signal, tokenHash, store }: WaitOptions & ReadTarget): Promise<void> {
-    await this.#nodeThread.call('clearExpired', { until: epochTimeOf(deadline), tokenHash, store }, signal)
+    await this.#nodeThread.call(
+      'clearExpired',
+      { epochDeadline: epochTimeOf(deadline), tokenHash, store },
+      signal,
+    )
   }
 
   async prefetch({ tokenHash, store, mayUseCachedCatalog }: ReadTarget): Promise<void> {
-    const { tokens, receivedAt, hasMoreStores } = this.#nodeThread
+    const { tokens, lastMessageReceivedAt, hasMoreStores } = this.#nodeThread
     const isCatalogFresh =
-      mayUseCachedCatalog === true && !hasMoreStores && performance.now() - receivedAt < maxCatalogAgeMs
+      mayUseCachedCatalog === true &&
+      !hasMoreStores &&
+      performance.now() - lastMessageReceivedAt < maxCatalogAgeMs
     if (isCatalogFresh && tokens.has(tokenHash ?? '')) return
     await this.#nodeThread.call('grants', { tokenHash, store })
   }

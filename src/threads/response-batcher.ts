@@ -111,8 +111,8 @@ export class ResponseBatcher {
       clockJump,
       hasCaughtUp,
       clusterId: clusterIdOf(this.#node),
-      tokens: this.#catalogSync.takeTokens(),
-      stores: this.#catalogSync.takeStores(),
+      changedTokens: this.#catalogSync.takeChangedTokens(),
+      changedStores: this.#catalogSync.takeChangedStores(),
       hasMoreStores: this.#isSendingStores,
       responses,
     }

@@ -41,9 +41,9 @@ export type StreamPart = readonly WatchEvent[] | readonly ItemOrMetadata[] | Uin
 
 /**
  * A long list that is sent in parts. `items` is the last part, and the receiver puts the earlier parts in
- * front of it. `count` is the length of the whole list.
+ * front of it. `totalItemCount` is the length of the whole list.
  */
-export type LongList<Item> = { readonly items: readonly Item[]; readonly count: number }
+export type LongList<Item> = { readonly items: readonly Item[]; readonly totalItemCount: number }
 
 export type RpcResponse =
   | { readonly id: number; readonly result: unknown }
@@ -72,8 +72,8 @@ export type ThreadMessage = {
    * The tokens (by hash) and stores (by `namespaceName`) that are new to the client thread or have changed.
    * The value is undefined for a token or store that the client thread must forget.
    */
-  readonly tokens: readonly (readonly [string, Token | undefined])[]
-  readonly stores: readonly (readonly [string, StoreStatus | undefined])[]
+  readonly changedTokens: readonly (readonly [string, Token | undefined])[]
+  readonly changedStores: readonly (readonly [string, StoreStatus | undefined])[]
   /**
    * True if further messages with changed stores will follow. The responses are held back until the last of
    * those messages. Changed tokens are always sent at once.
@@ -106,35 +106,40 @@ export type ErrorMessage =
 
 /**
  * The results of an `execute` call. Adjacent results nearly always have the same revision and timing. So
- * these two fields are sent once for each run of results, in `runs`.
+ * these two fields are sent once for each run of results, in `sharedResultFields`.
  */
 export type ResultsMessage = {
   readonly outcomes: readonly (Outcome | ErrorMessage)[]
-  readonly runs: readonly ResultRun[]
+  readonly sharedResultFields: readonly SharedResultFields[]
 }
 
-type ResultRun = { readonly from: number; readonly revision: number; readonly timing: WriteTiming }
+type SharedResultFields = {
+  readonly firstOutcomeIndex: number
+  readonly revision: number
+  readonly timing: WriteTiming
+}
 
 export function resultsMessageOf(results: readonly SettledResult<CommandResult>[]): ResultsMessage {
-  const runs: ResultRun[] = []
-  const outcomes = results.map((result, from) => {
+  const sharedResultFields: SharedResultFields[] = []
+  const outcomes = results.map((result, firstOutcomeIndex) => {
     if ('error' in result) return errorMessageOf(result.error)
     const { outcome, revision, timing } = result.value
-    const lastRun = runs.at(-1)
-    if (lastRun?.timing !== timing || lastRun.revision !== revision) runs.push({ from, revision, timing })
+    const lastSharedFields = sharedResultFields.at(-1)
+    if (lastSharedFields?.timing !== timing || lastSharedFields.revision !== revision)
+      sharedResultFields.push({ firstOutcomeIndex: firstOutcomeIndex, revision, timing })
     return outcome
   })
-  return { outcomes, runs }
+  return { outcomes, sharedResultFields: sharedResultFields }
 }
 
-export function resultsOf({ outcomes, runs }: ResultsMessage): SettledResult<CommandResult>[] {
-  let startedRunCount = 0
+export function resultsOf({ outcomes, sharedResultFields }: ResultsMessage): SettledResult<CommandResult>[] {
+  let usedSharedFieldsCount = 0
   return outcomes.map((outcome, at) => {
     if (outcome.type === 'trivet' || outcome.type === 'other') return { error: errorOf(outcome) }
-    if (runs[startedRunCount]?.from === at) startedRunCount += 1
-    const run = runs[startedRunCount - 1]
-    assert(run !== undefined, 'every outcome belongs to a run')
-    return { value: { outcome, revision: run.revision, timing: run.timing } }
+    if (sharedResultFields[usedSharedFieldsCount]?.firstOutcomeIndex === at) usedSharedFieldsCount += 1
+    const sharedFields = sharedResultFields[usedSharedFieldsCount - 1]
+    assert(sharedFields !== undefined, 'every outcome belongs to a run')
+    return { value: { outcome, revision: sharedFields.revision, timing: sharedFields.timing } }
   })
 }
 
@@ -143,7 +148,7 @@ export function resultsOf({ outcomes, runs }: ResultsMessage): SettledResult<Com
  * `replace(value)`. The values are visited in order.
  */
 export function mapReadValues(
-  { outcomes, runs }: ResultsMessage,
+  { outcomes, sharedResultFields }: ResultsMessage,
   replace: (value: Uint8Array) => Uint8Array,
 ): ResultsMessage {
   const replacedOutcomes = outcomes.map((outcome) => {
@@ -155,7 +160,7 @@ export function mapReadValues(
     )
     return { ...outcome, results }
   })
-  return { outcomes: replacedOutcomes, runs }
+  return { outcomes: replacedOutcomes, sharedResultFields: sharedResultFields }
 }
 
 export function errorMessageOf(error: unknown): ErrorMessage {

@@ -7,7 +7,7 @@ import { Mutex } from '../runtime/mutex.ts'
 
 export type ThreadWithCounters = {
   /** Returns the thread's counters, or undefined if the thread has ended. */
-  count(): Promise<ServerCounters | undefined>
+  fetchCounters(): Promise<ServerCounters | undefined>
   /** How long the thread's event loop has been busy, in milliseconds. */
   readonly busyMs: number
 }
@@ -49,7 +49,7 @@ export class ThreadMetrics {
   async #gather(threads: readonly ThreadWithCounters[], restarts: number): Promise<ProcessMetrics> {
     await Promise.all(
       threads.map(async (thread) => {
-        const threadCounters = await thread.count()
+        const threadCounters = await thread.fetchCounters()
         if (threadCounters !== undefined) this.#lastCounters.set(thread, threadCounters)
       }),
     )

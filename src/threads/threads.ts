@@ -51,7 +51,7 @@ type CrossThreadCallbacks = {
 /** The main thread's handle on one client thread, from its start to its exit. */
 class ClientThread {
   readonly exited: Promise<unknown>
-  readonly host: NodeHost
+  readonly nodeHost: NodeHost
   /** Whether the thread listens on all addresses of the node. */
   isListening = false
   readonly #worker: Worker
@@ -63,7 +63,7 @@ class ClientThread {
     { gatherMetrics, onCatalogChange, queryRedis }: CrossThreadCallbacks,
   ) {
     const { port1, port2 } = new MessageChannel()
-    this.host = new NodeHost(node, port1, onCatalogChange)
+    this.nodeHost = new NodeHost(node, port1, onCatalogChange)
     const { id, version } = node
     this.#worker = new Worker(workerFile, {
       name: `clients ${threadOptions.threadIndex + 1}`,
@@ -87,7 +87,7 @@ class ClientThread {
   }
 
   /** Returns the thread's counters, or undefined if the thread has ended. */
-  async count(): Promise<ServerCounters | undefined> {
+  async fetchCounters(): Promise<ServerCounters | undefined> {
     return this.controlPort.call('count').catch(() => undefined)
   }
 
@@ -98,7 +98,7 @@ class ClientThread {
   async #cleanUpAfterExit(): Promise<void> {
     this.isListening = false
     this.controlPort.close()
-    await this.host.close()
+    await this.nodeHost.close()
   }
 }
 
@@ -116,7 +116,7 @@ export class ClientThreads {
 
   constructor(options: ClientThreadsOptions) {
     this.#options = options
-    this.#budgetMemory = Budget.memory(options.threadCount)
+    this.#budgetMemory = Budget.allocateMemory(options.threadCount)
   }
 
   /**
@@ -177,8 +177,8 @@ export class ClientThreads {
   }
 
   /** Sets whether every request is logged. */
-  logRequests(isWanted: boolean): void {
-    for (const thread of this.#threads) thread.controlPort.send('debug', isWanted)
+  logRequests(shouldLogRequests: boolean): void {
+    for (const thread of this.#threads) thread.controlPort.send('debug', shouldLogRequests)
   }
 
   /** Makes a thread listen for HTTP and Redis, and returns the HTTP port. */
@@ -186,7 +186,7 @@ export class ClientThreads {
     // Wait until the thread has loaded its code. Any call does that, because the thread answers only
     // afterwards. `claimPort` below takes a lock that other nodes wait for, and should not hold it during the
     // loading.
-    await thread.count()
+    await thread.fetchCounters()
     if (this.#isDraining) await thread.controlPort.call('drain')
     const mustClaimPort =
       this.#options.threadCount > 1 && !this.#threads.some(({ isListening }) => isListening)
@@ -220,15 +220,15 @@ export class ClientThreads {
    * one thread, and use it in its next request through another thread.
    */
   readonly #onCatalogChange = (): void => {
-    for (const { host } of this.#threads) host.sendCatalog()
+    for (const { nodeHost } of this.#threads) nodeHost.sendCatalog()
   }
 
   #startThread(threadIndex: number): ClientThread {
     const { threadCount, logger } = this.#options
-    const debug = logger.isLevelEnabled?.('debug') === true
+    const logsRequests = logger.isLevelEnabled?.('debug') === true
     const thread = new ClientThread(
       this.#options,
-      { budget: this.#budgetMemory, threadIndex, threadCount, debug },
+      { budgetMemory: this.#budgetMemory, threadIndex, threadCount, logsRequests: logsRequests },
       {
         gatherMetrics: this.#gatherMetrics,
         onCatalogChange: this.#onCatalogChange,

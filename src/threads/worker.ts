@@ -17,7 +17,7 @@ import { ControlPort } from './control-port.ts'
 import { RemoteNode } from './remote-node.ts'
 
 const { port, node, serverOptions, threadIndex, ...options } = workerData as ThreadOptions
-let { debug } = options
+let { logsRequests } = options
 
 assert(parentPort !== null, 'a client thread must run as a worker')
 /** Calls from the main thread wait for this promise, which resolves when this thread can serve them. */
@@ -31,7 +31,7 @@ const logger: Logger = {
   info: logTo('info'),
   warn: logTo('warn'),
   error: logTo('error'),
-  isLevelEnabled: () => debug,
+  isLevelEnabled: () => logsRequests,
 }
 
 /**
@@ -45,7 +45,7 @@ await remoteNode.prefetch({})
 // Force garbage collections when memory grows. The function `gc` exists only under `trivet start` (see
 // `cli/server/heap.ts`). This thread's heap is small, so a full collection pauses it only briefly.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
-const budget = new Budget({ memory: options.budget, thread: threadIndex })
+const budget = new Budget({ memory: options.budgetMemory, thread: threadIndex })
 const service = createService({ ...serverOptions, node: remoteNode, budget })
 const api = await createApi({
   ...serverOptions,
@@ -85,7 +85,7 @@ methodsReady.resolve({
   },
   setLogins: (rules) => service.logins.setRules(rules),
   count: () => api.counters(),
-  debug: (isWanted) => {
-    debug = isWanted
+  debug: (shouldLogRequests) => {
+    logsRequests = shouldLogRequests
   },
 })

@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { CollectionSchedule } from '../../src/budget/garbage.ts'
-import { pressure } from '../../src/budget/pressure.ts'
+import { pressureThresholdBytes } from '../../src/budget/pressure.ts'
 import { allocatorSettings } from '../../src/cli/server/allocator.ts'
 
 const MiB = 1024 * 1024
@@ -38,7 +38,7 @@ function thread(processBytes: number, live = { heap: 30, buffers: 10 }) {
 
 describe('the schedule of garbage collections', () => {
   it('forces no garbage collection below the memory threshold', () => {
-    const { garbage, run } = thread(pressure.high - 1)
+    const { garbage, run } = thread(pressureThresholdBytes.high - 1)
     Object.assign(garbage, { heap: 200, buffers: 200 })
     expect(run(1000)).toEqual([])
   })
@@ -51,14 +51,14 @@ describe('the schedule of garbage collections', () => {
   ] as const)(
     'forces a garbage collection once the garbage reaches the threshold for the current memory pressure: %s, %o MiB, %o',
     (level, more, collections) => {
-      const { garbage, run } = thread(pressure[level], { heap: 30, buffers: 10 })
+      const { garbage, run } = thread(pressureThresholdBytes[level], { heap: 30, buffers: 10 })
       Object.assign(garbage, more)
       expect(run(1000)).toEqual(collections)
     },
   )
 
   it("collects the garbage that a finished request has left, even if the thread's memory no longer grows", () => {
-    const { live, garbage, run } = thread(pressure.high)
+    const { live, garbage, run } = thread(pressureThresholdBytes.high)
     live.heap += 100
     run(1000)
     live.heap -= 100
@@ -69,7 +69,7 @@ describe('the schedule of garbage collections', () => {
   })
 
   it('stops forcing garbage collections after a few attempts if the heap has grown by data that is still in use', () => {
-    const { live, run } = thread(pressure.high)
+    const { live, run } = thread(pressureThresholdBytes.high)
     live.heap += 100
     expect(run(60_000).length).toBeLessThan(10)
     expect(run(600_000)).toEqual([])
@@ -81,7 +81,7 @@ describe('the schedule of garbage collections', () => {
   ] as const)(
     'frees long-lived data that has become garbage under critical memory pressure, but not under high pressure: %s, %i MiB left',
     (level, left) => {
-      const { live, garbage, run } = thread(pressure[level])
+      const { live, garbage, run } = thread(pressureThresholdBytes[level])
       live.heap += 200
       run(120_000)
       expect(run(60_000)).toEqual(left === 0 ? ['full', 'full', 'full'] : [])
@@ -93,7 +93,7 @@ describe('the schedule of garbage collections', () => {
   )
 
   it('returns free pages to the system at most once in 20 s, however often the heap grows', () => {
-    const { garbage, run } = thread(pressure.critical)
+    const { garbage, run } = thread(pressureThresholdBytes.critical)
     const collections = Array.from({ length: 60 }, () => {
       garbage.heap += 100
       return run(1000)
@@ -109,7 +109,7 @@ async function outputOf(script: string, flags: readonly string[] = []): Promise<
     import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
     import { collectUnderPressure } from ${source('budget/garbage.ts')}
     import { stepwiseCollector } from ${source('cli/server/heap.ts')}
-    import { processMemoryMeter, pressure } from ${source('budget/pressure.ts')}
+    import { processMemoryMeter, pressureThresholdBytes } from ${source('budget/pressure.ts')}
     import { trimUnderPressure } from ${source('cli/server/trim.ts')}
     const kinds = []
     new PerformanceObserver((list) => kinds.push(...list.getEntries().map(({ detail }) => detail.kind))).observe({ type: 'gc' })
@@ -158,12 +158,12 @@ describe('a process', { timeout: 70_000 }, () => {
       collectUnderPressure(gc, stepwiseCollector())
       trimUnderPressure(console)
       const ownBytes = processMemoryMeter()
-      let buffers = Array.from({ length: pressure.high / 65536 }, () => Buffer.alloc(65536, 1))
+      let buffers = Array.from({ length: pressureThresholdBytes.high / 65536 }, () => Buffer.alloc(65536, 1))
       gc()
       gc()
-      const wasLarge = ownBytes() > pressure.high
+      const wasLarge = ownBytes() > pressureThresholdBytes.high
       buffers = buffers.filter((_, n) => n % 16 === 0)
-      while (ownBytes() >= pressure.high) await sleep(20)
+      while (ownBytes() >= pressureThresholdBytes.high) await sleep(20)
       console.log(wasLarge, buffers.length > 0)`)
       expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
     },
@@ -171,7 +171,7 @@ describe('a process', { timeout: 70_000 }, () => {
 
   it('forces no stop-the-world garbage collection on a thread that collects incrementally, even under critical memory pressure', async () => {
     const output = await outputOf(`
-      pressure.high = pressure.critical = 0
+      pressureThresholdBytes.high = pressureThresholdBytes.critical = 0
       const held = { numbers: Array.from({ length: 100 }, () => new Array(2 ** 17).fill(0.5)) }
       let stops = 0
       collectUnderPressure(({ type }) => (stops += Number(type === 'major')), async () => {})
@@ -185,7 +185,7 @@ describe('a process', { timeout: 70_000 }, () => {
 
   it('returns the memory of dead objects to the operating system', async () => {
     const output = await outputOf(`
-      pressure.high = pressure.critical = 0
+      pressureThresholdBytes.high = pressureThresholdBytes.critical = 0
       const ownBytes = processMemoryMeter()
       const before = ownBytes()
       const held = { objects: Array.from({ length: 3_000_000 }, (_, n) => ({ n, next: [n] })) }

@@ -18,7 +18,7 @@ function threads(more: Partial<PoolLimits> = {}) {
     free: 0,
     ...more,
   } as const
-  const memory = SharedCounters.memory(2)
+  const memory = SharedCounters.allocateMemory(2)
   const start = (thread: number) => new Pool(limits, new SharedCounters(memory, thread))
   return { one: start(0), two: start(1), start }
 }
@@ -101,7 +101,7 @@ test('disconnects a stalled client only if other requests are waiting for the me
       cut.push(name)
       reservation.close()
     }
-    const reservation = one.reservation(owner, { progress, disconnect })
+    const reservation = one.reservation(owner, { transferredBytes: progress, disconnect })
     reservation.forceResize(25)
     return reservation
   }

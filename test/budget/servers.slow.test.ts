@@ -46,7 +46,9 @@ async function serve({ limits = {}, usesClientThread = true, ...more }: Options 
   for (const one of [api, server]) await one.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(async () => {
     await Promise.all([api.close(), server.close()])
-    await eventually(() => expect(budget.levels.filter(({ size }) => size !== 0)).toEqual([]), { pauseMs: 5 })
+    await eventually(() => expect(budget.queueLevels.filter(({ size }) => size !== 0)).toEqual([]), {
+      pauseMs: 5,
+    })
     await remote?.close()
     await fakeNode.close()
     expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
@@ -70,7 +72,7 @@ async function serve({ limits = {}, usesClientThread = true, ...more }: Options 
     revoke: () => fakeNode.apply({ type: 'revokeToken', token, name: 'cart' }),
     as: (method: string, path: string, asked?: Asked) =>
       ask(api.address.url, method, path, { token: secrets.cart, ...asked }),
-    level: (name: string) => budget.levels.find(({ queue }) => queue === name)?.size,
+    level: (name: string) => budget.queueLevels.find(({ queue }) => queue === name)?.size,
     raw: async (port: keyof typeof ports, text = '') => {
       const client = await RawClient.connect(ports[port])
       onTestFinished(() => client.close())
@@ -436,7 +438,7 @@ describe('Redis', () => {
   })
 
   test('assigns unique client ids across all threads', () => {
-    const memory = Budget.memory(2)
+    const memory = Budget.allocateMemory(2)
     expect([0, 1].map((thread) => new Budget({ memory, thread }).nextClientId())).toEqual([1, 2])
   })
 })

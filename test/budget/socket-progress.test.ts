@@ -34,7 +34,7 @@ it.each(['TCP', 'TLS'])(
       client.on('data', () => client.bytesRead > 4 * MiB && resolve(client.pause()))
     })
     expect(socket.writableLength).toBe(96 * MiB)
-    expect(clientConnectionOf(socket).progress()).toBeGreaterThan(4 * MiB)
-    expect(clientConnectionOf(socket).progress()).toBeLessThan(96 * MiB)
+    expect(clientConnectionOf(socket).transferredBytes()).toBeGreaterThan(4 * MiB)
+    expect(clientConnectionOf(socket).transferredBytes()).toBeLessThan(96 * MiB)
   },
 )

@@ -315,7 +315,7 @@ it('a follower ignores a leader whose log conflicts with a committed entry, unti
   const fromCopy = { from: 'b', to: 'c', since: identifiedByLogId, commitIndex: 0 } as const
   cluster.inject({ ...fromCopy, type: 'append', term: 3, prevIndex: 2, prevTerm: 3, entries: [] })
   cluster.inject({ ...fromCopy, type: 'heartbeat', term: 3, round: 1 })
-  expect(follower.status).toMatchObject({ leader: undefined, aheadOf: { leader: 'b', term: 3 } })
+  expect(follower.status).toMatchObject({ leader: undefined, outdatedLeader: { leader: 'b', term: 3 } })
   cluster.inject({ ...fromCopy, type: 'heartbeat', term: 4, round: 1 })
-  expect(follower.status).toMatchObject({ leader: 'b', aheadOf: undefined })
+  expect(follower.status).toMatchObject({ leader: 'b', outdatedLeader: undefined })
 })

@@ -109,7 +109,7 @@ describe("the leader's record of a follower's replication progress", () => {
 
   it('the leader stops waiting for its disk read of old entries once the follower acknowledges those entries', () => {
     const progress = replicating(3)
-    progress.fetchingFrom = 4
+    progress.fetchingFromIndex = 4
     expect(progress.maySend(100)).toBe(false)
     progress.recordAcknowledgement(5)
     expect(progress.maySend(100)).toBe(true)

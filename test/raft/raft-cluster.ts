@@ -446,7 +446,7 @@ export class RaftCluster {
   serveSnapshot(id: MemberId): boolean {
     const node = this.node(id)
     const waits = node.wanted !== undefined || node.raft?.status.isStateLost === true
-    if (node.raft === undefined || !waits || node.raft.status.installing) return false
+    if (node.raft === undefined || !waits || node.raft.status.isSnapshotPending) return false
     const sources = this.members.filter((peer) => peer !== id && this.isUp(peer))
     sources.sort((one, other) => this.raft(other).log.appliedIndex - this.raft(one).log.appliedIndex)
     node.wanted = undefined

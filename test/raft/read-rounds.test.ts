@@ -30,10 +30,10 @@ describe('the heartbeat rounds that confirm linearizable reads', () => {
           id++
           commitIndex++
           if (taken.type === 'join') {
-            rounds.addToNextRound({ from: 'a', id }, commitIndex)
+            rounds.addToNextRound({ requester: 'a', id }, commitIndex)
             join(id)
           } else if (taken.type === 'defer') {
-            rounds.defer({ from: 'a', id })
+            rounds.defer({ requester: 'a', id })
             deferred.add(id)
           } else if (taken.type === 'release') {
             rounds.releaseDeferredReads(commitIndex)
@@ -63,18 +63,18 @@ describe('the heartbeat rounds that confirm linearizable reads', () => {
   it('starts a new heartbeat round for a read instead of waiting for a periodic heartbeat that is in flight', () => {
     const rounds = new ReadRounds()
     rounds.beginRound()
-    rounds.addToNextRound({ from: 'a', id: 1 }, 0)
+    rounds.addToNextRound({ requester: 'a', id: 1 }, 0)
     expect(rounds.isRoundDue).toBe(true)
   })
 
   it("a read that arrives during another read's heartbeat round gets its own round only after that round ends", () => {
     const rounds = new ReadRounds()
     expect(rounds.isRoundDue).toBe(false)
-    rounds.addToNextRound({ from: 'a', id: 1 }, 0)
+    rounds.addToNextRound({ requester: 'a', id: 1 }, 0)
     expect(rounds.isRoundDue).toBe(true)
     rounds.beginRound()
     expect(rounds.isRoundDue).toBe(false)
-    rounds.addToNextRound({ from: 'a', id: 2 }, 0)
+    rounds.addToNextRound({ requester: 'a', id: 2 }, 0)
     expect(rounds.confirm(1).map((read) => read.id)).toEqual([1])
     expect(rounds.isRoundDue).toBe(true)
   })

@@ -212,10 +212,14 @@ describe('a snapshot install', () => {
     cluster.run(4)
     expect(cluster.node('c').applying?.entries.at(-1)?.index).toBe(2)
     expect(cluster.offerSnapshot('c', 'a')).toBe(true)
-    expect(cluster.raft('c').status.installing).toBe(true)
+    expect(cluster.raft('c').status.isSnapshotPending).toBe(true)
     cluster.finishApply('c')
     expect(cluster.node('c').installing).toBeUndefined()
-    expect(cluster.raft('c').status).toMatchObject({ installing: false, appliedIndex: 2, baseIndex: 0 })
+    expect(cluster.raft('c').status).toMatchObject({
+      isSnapshotPending: false,
+      appliedIndex: 2,
+      baseIndex: 0,
+    })
   })
 
   it('a snapshot install waits for the running save, and blocks appends and saves until it is done', () => {
@@ -297,7 +301,7 @@ describe('a snapshot install', () => {
     expect(cluster.node('c').installing).toBeDefined()
     cluster.crash('c')
     cluster.restart('c')
-    expect(cluster.raft('c').status).toMatchObject({ baseIndex: 0, lastIndex: 1, installing: false })
+    expect(cluster.raft('c').status).toMatchObject({ baseIndex: 0, lastIndex: 1, isSnapshotPending: false })
     cluster.node('c').savesPaused = false
     cluster.node('c').snapshotsPaused = false
     cluster.run(12)

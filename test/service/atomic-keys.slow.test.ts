@@ -85,7 +85,7 @@ describe.each([
 
     function transaction(): TransactionBuilder<[], []> {
       if (protocol === 'REST') return client.transaction()
-      const backend = new NodeBackend(server.service, { tokenName: 'admin', timeoutMs: 30_000 })
+      const backend = new NodeBackend(server.service, { tokenName: 'admin', callTimeoutMs: 30_000 })
       return new TransactionBuilder(() => backend, { conditions: [], onSuccess: [], onFailure: [] })
     }
 

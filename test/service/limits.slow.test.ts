@@ -163,7 +163,7 @@ describe.each([
     use: (store: ReturnType<typeof embeddedStore>, transaction: TransactionBuilder) => Promise<unknown>,
   ) {
     await using client = connect({ endpoints: [server.url], token: secretOf(as), timeout: '30s' })
-    const backend = new NodeBackend(server.service, { tokenName: as, timeoutMs: 30_000 })
+    const backend = new NodeBackend(server.service, { tokenName: as, callTimeoutMs: 30_000 })
     const embedded = new TransactionBuilder<[], []>(() => backend, {
       conditions: [],
       onSuccess: [],

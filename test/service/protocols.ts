@@ -94,7 +94,11 @@ export function embeddedStore(
   { service }: Pick<Server, 'service'>,
   { as, store }: Pick<Input, 'as' | 'store'>,
 ): Store {
-  return new StoreHandle(store, new NodeBackend(service, { tokenName: as, timeoutMs: 30_000 }), new Scope())
+  return new StoreHandle(
+    store,
+    new NodeBackend(service, { tokenName: as, callTimeoutMs: 30_000 }),
+    new Scope(),
+  )
 }
 
 const redisErrors: readonly (readonly [RegExp, readonly ResultCode[]])[] = [

@@ -38,7 +38,7 @@ it('a partitioned node serves a stale read only if its data is as recent as the 
   const open = (timeoutMs: number) =>
     new StoreHandle(
       'default',
-      new NodeBackend(service, { tokenName: 'admin', timeoutMs }),
+      new NodeBackend(service, { tokenName: 'admin', callTimeoutMs: timeoutMs }),
       new Scope(),
       hourMs,
     )

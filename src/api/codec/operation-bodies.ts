@@ -51,8 +51,8 @@ const msgpackRules: ScanRules = {
   validatesStrings: true,
   // The depth is one less than for JSON, because the MessagePack scan counts depth from 0, and the JSON scan
   // from 1.
-  selectedFields: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
-  refuse: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
+  fieldSelector: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
+  createError: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
 }
 
 // `useRecords` is off, because clients send and expect standard MessagePack. Records are an extension that
@@ -101,7 +101,7 @@ async function decodeJson(bytes: Buffer): Promise<unknown> {
 }
 
 async function decodeMsgpack(bytes: Buffer): Promise<unknown> {
-  const { values: valueCount, selectedFields: ranges } = scanPlainData(bytes, 0, msgpackRules)
+  const { valueCount, selectedFieldRanges: ranges } = scanPlainData(bytes, 0, msgpackRules)
   // The limit on fields and list items is doubled, because the MessagePack scan counts each field twice: its
   // name and its value.
   if (valueCount > 2 * maxFieldsAndItems) {

@@ -4,7 +4,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { jsonCost } from '../../budget/costs.ts'
 import type { Reservation } from '../../budget/reservation.ts'
-import { itemBytes } from '../../budget/reserved-page.ts'
+import { listedItemOverheadBytes } from '../../budget/reserved-page.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { ListedKey, StreamEnd } from '../../protocol/keys.ts'
 import { countLimits, type KeyCount } from '../../protocol/levels.ts'
@@ -42,7 +42,7 @@ export type KeyStreamTimeLimits = {
 
 const defaultTimeLimits: KeyStreamTimeLimits = { grants: 5000, drain: 5000 }
 
-const pageMemoryBytes = jsonCost(scanPageLimits.maxBytes + scanPageLimits.limit * itemBytes)
+const pageMemoryBytes = jsonCost(scanPageLimits.maxBytes + scanPageLimits.limit * listedItemOverheadBytes)
 
 /**
  * A streamed count reports its progress after this many pages, so that its client can tell a long count from

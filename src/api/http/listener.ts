@@ -149,8 +149,8 @@ export function createListener(options: {
       { reason: changedInternals },
       `the HTTP fast path is off, because the internals of Node ${process.versions.node} differ`,
     )
-  options.connectionLimiter.guard(server, {
-    accepted: (socket, client) => {
+  options.connectionLimiter.limitConnectionsOf(server, {
+    onAccepted: (socket, client) => {
       if (changedInternals !== undefined) {
         deps.attachToNodeHttp(socket)
         connections.addSocket(socket, client, () => false)
@@ -162,7 +162,7 @@ export function createListener(options: {
       const connection = new FastConnection(socket, client, deps)
       connections.addSocket(socket, client, () => connection.isBusy)
     },
-    refusal: (error) => responseContext.formatRefusal(error),
+    formatRefusal: (error) => responseContext.formatRefusal(error),
   })
   server.on('checkContinue', (message, response) => {
     recordExpectContinue(message, response)

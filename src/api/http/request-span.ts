@@ -36,7 +36,7 @@ export class RequestSpan {
     const span = tracing.begin(`${method} ${route}`, {
       kind: spanKinds.server,
       attributes,
-      caller: traceparentOf(message),
+      callerTraceparent: traceparentOf(message),
     })
     return span && new RequestSpan(span)
   }

@@ -5,7 +5,7 @@ import { type FileHandle, open, unlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { TrivetError } from '../../protocol/errors.ts'
-import { type KeyAction, lockSegment } from '../../protocol/undo.ts'
+import { type KeyAction, lockKeyMarker } from '../../protocol/undo.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 import { readBackup } from '../../sdk/undo/backup-reader.ts'
@@ -115,7 +115,7 @@ async function planForNewStore(
   let counts = noCounts
   for await (const frame of readBackup(source, options)) {
     const keys = frame.keys.map(({ key, expires }): KeyAction => {
-      if (key.includes(lockSegment)) return { key, action: 'skip', reason: 'leased' }
+      if (key.includes(lockKeyMarker)) return { key, action: 'skip', reason: 'leased' }
       const isExpired = !options.includeExpired && expires !== undefined && Date.parse(expires) <= now
       return isExpired ? { key, action: 'skip', reason: 'expired' } : { key, action: 'create' }
     })

@@ -226,7 +226,7 @@ export class DiskMonitor implements PeerDisks {
   #transferToFasterVoter(symptom: SlowDiskSymptom): void {
     const { replica, status, name, clock, logger } = this.#options
     if (
-      replica.status.transferring ||
+      replica.status.isTransferringLeadership ||
       clock.monotonic() < this.#nextTransferAt ||
       !this.#canVotersSaveVotesInTime(symptom)
     )

@@ -202,7 +202,7 @@ export class SpaceMonitor {
    * picks the voter with the longest log.
    */
   #transferToVoterWithSpace(replica: Replica): void {
-    if (replica.status.transferring) return
+    if (replica.status.isTransferringLeadership) return
     const { name, logger } = this.#options
     const successor = this.#voterSpace.withSpace
       .filter((peer) => this.#canBeSuccessor(replica, peer))

@@ -411,7 +411,7 @@ export class StateSupervisor {
     const { configuration } = index === 0 && logBase !== undefined ? logBase : loadedState.machine
     this.#offeredState = loadedState
     const isAccepted = replica.offerSnapshot({ index, term, configuration })
-    while (isAccepted && replica.status.installing && !this.#isStopped) await clock.sleep(10)
+    while (isAccepted && replica.status.isSnapshotPending && !this.#isStopped) await clock.sleep(10)
     if (this.#offeredState !== loadedState) return true
     this.#offeredState = undefined
     await storage.declineState(loadedState)

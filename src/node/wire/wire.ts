@@ -47,7 +47,7 @@ const formatNumber = 1
  * Limits how deeply a received message may be nested. The deepest valid message is the bootstrap request:
  * request, bootstrap record, token, principal, grants, grant.
  */
-const scanRules: ScanRules = { maxDepth: 10, refuse: (fault) => new WireError(fault) }
+const scanRules: ScanRules = { maxDepth: 10, createError: (fault) => new WireError(fault) }
 
 /** The size of a message's header, which consists of the format number and the type byte. */
 const messageHeaderBytes = 2
@@ -196,7 +196,7 @@ export function decodePeerMessage(bytes: Buffer, link: Link): PeerMessage {
 function readBody<Body>(bytes: Buffer, read: (reader: WireReader) => Body): Body {
   const reader = new WireReader(bytes, messageHeaderBytes)
   const body = read(reader)
-  reader.finish()
+  reader.requireEnd()
   return body
 }
 

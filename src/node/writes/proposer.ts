@@ -217,8 +217,8 @@ export class Proposer {
   }
 
   get #canAppend(): boolean {
-    const { transferring, unappliedBytes } = this.#raft.status
-    return !transferring && unappliedBytes <= this.#options.bounds.unappliedBytes
+    const { isTransferringLeadership, unappliedBytes } = this.#raft.status
+    return !isTransferringLeadership && unappliedBytes <= this.#options.bounds.unappliedBytes
   }
 
   #append(batches: readonly CommandBatch[]): void {

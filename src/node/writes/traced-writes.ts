@@ -55,7 +55,10 @@ export class TracedWrites {
     if (announcement === undefined) return
     this.#announcements.delete(commandKey)
     const { trace, at: announcedAt } = announcement
-    const span = Tracing.find('trivet')?.begin('lead write', { caller: trace, at: announcedAt })
+    const span = Tracing.find('trivet')?.begin('lead write', {
+      callerTraceparent: trace,
+      startedAt: announcedAt,
+    })
     if (span === undefined) return
     addWritePhaseSpans(span, timing(announcedAt), this.#clock.monotonic())
     span.end()

@@ -39,7 +39,7 @@ function parseOffset(arg: Buffer | undefined, widthBits?: number): number {
 }
 
 /** Parses `BYTE` or `BIT`, and returns the number of bits per index. */
-function parseUnit(arg: Buffer | undefined): number {
+function parseBitsPerIndex(arg: Buffer | undefined): number {
   if (arg === undefined || keywordOf(arg) === 'BYTE') return 8
   if (keywordOf(arg) === 'BIT') return 1
   throw syntaxError()
@@ -51,7 +51,7 @@ function countSetBits([, key = missingArgument(), ...range]: Args, view: KeyView
   if (range.length === 1 || range.length > 3) throw syntaxError()
   const [start = 0n, endBitOffset = -1n] = range.slice(0, 2).map((arg) => parseInteger(arg))
   if (start < 0n && endBitOffset < start) return 0
-  const bitsPerIndex = parseUnit(range[2])
+  const bitsPerIndex = parseBitsPerIndex(range[2])
   const { from, to } = toOffsetRange(start, endBitOffset, (value.length * 8) / bitsPerIndex)
   let setBitCount = 0
   for (let bitOffset = from * bitsPerIndex; bitOffset < to * bitsPerIndex; ) {
@@ -72,7 +72,7 @@ function findBitPosition(
   if (value === undefined) return bit === 1 ? -1 : 0
   if (rest.length > 1) throw syntaxError()
   const start = first === undefined ? 0n : parseInteger(first)
-  const bitsPerIndex = parseUnit(rest[0])
+  const bitsPerIndex = parseBitsPerIndex(rest[0])
   const { from, to } = toOffsetRange(
     start,
     last === undefined ? -1n : parseInteger(last),

@@ -20,36 +20,36 @@ import { RedisError } from '../resp/errors.ts'
 export const maxExtraPageKeys = 200
 
 /** The longest key prefix that a cursor can encode, in bytes. */
-const maxBoundaryBytes = 4096
+const maxBoundaryPrefixBytes = 4096
 
-export function cursorForBoundary(boundary: Uint8Array): number {
+export function cursorForBoundaryPrefix(boundary: Uint8Array): number {
   // The cursor must never be 0, because 0 tells the client that the scan is complete.
   const digest = 1 + (hash('sha1', boundary, 'buffer').readUIntBE(0, 6) % (2 ** 41 - 1))
-  return digest * maxBoundaryBytes + boundary.length - 1
+  return digest * maxBoundaryPrefixBytes + boundary.length - 1
 }
 
-export function boundaryLengthOf(cursor: number): number {
-  return (cursor % maxBoundaryBytes) + 1
+export function boundaryPrefixLengthOf(cursor: number): number {
+  return (cursor % maxBoundaryPrefixBytes) + 1
 }
 
 /**
  * Returns the key prefix that a cursor encodes, or undefined if none of the sorted `keys` begins with that
  * prefix.
  */
-export function findBoundary(cursor: number, keys: readonly Buffer[]): Buffer | undefined {
-  const prefixLength = boundaryLengthOf(cursor)
+export function findBoundaryPrefix(cursor: number, keys: readonly Buffer[]): Buffer | undefined {
+  const prefixLength = boundaryPrefixLengthOf(cursor)
   let previousPrefix: Buffer | undefined
   for (const key of keys) {
     const prefix = key.subarray(0, prefixLength)
     if (prefix.length < prefixLength || previousPrefix?.equals(prefix)) continue
-    if (cursorForBoundary(prefix) === cursor) return prefix
+    if (cursorForBoundaryPrefix(prefix) === cursor) return prefix
     previousPrefix = prefix
   }
   return undefined
 }
 
 /** Returns the shortest prefix of `upperKey` that sorts after `lowerKey`. */
-export function boundaryBetween(lowerKey: Buffer, upperKey: Buffer): Buffer {
+export function boundaryPrefixBetween(lowerKey: Buffer, upperKey: Buffer): Buffer {
   return upperKey.subarray(0, upperKey.findIndex((byte, at) => byte !== lowerKey[at]) + 1)
 }
 

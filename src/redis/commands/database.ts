@@ -8,9 +8,9 @@ import { okReply, type RedisReply } from '../resp/reply.ts'
 import { keywordOf, missingArgument, parseInteger, truncatedTextOf } from './arguments.ts'
 import type { CommandSpec, CommandSpecs } from './command.ts'
 import {
-  boundaryBetween,
-  cursorForBoundary,
-  findBoundary,
+  boundaryPrefixBetween,
+  cursorForBoundaryPrefix,
+  findBoundaryPrefix,
   maxExtraPageKeys,
   unknownCursorError,
 } from './cursor.ts'
@@ -77,18 +77,18 @@ function scan(args: Args, view: KeyView): RedisReply {
   const { cursor, pattern, keysToExamine, includesStringType } = parseScan(args)
   if (!includesStringType) return ['0', []]
   const prefixKeys = view.keys(literalPrefix(pattern))
-  const startBoundary = cursor === 0 ? emptyPrefix : findBoundary(cursor, prefixKeys)
+  const startBoundary = cursor === 0 ? emptyPrefix : findBoundaryPrefix(cursor, prefixKeys)
   if (startBoundary === undefined) throw unknownCursorError()
   const remainingKeys = prefixKeys.filter((key) => key.compare(startBoundary) >= 0)
   const lastPageKey = remainingKeys[keysToExamine - 1]
   const lookaheadKey = remainingKeys[keysToExamine + maxExtraPageKeys - 1]
   if (lastPageKey === undefined || lookaheadKey === undefined)
     return ['0', matchingKeys(remainingKeys, pattern)]
-  const endBoundary = boundaryBetween(lastPageKey, lookaheadKey)
+  const endBoundary = boundaryPrefixBetween(lastPageKey, lookaheadKey)
   const page = remainingKeys
     .slice(0, keysToExamine + maxExtraPageKeys)
     .filter((key) => key.compare(endBoundary) < 0)
-  return [String(cursorForBoundary(endBoundary)), matchingKeys(page, pattern)]
+  return [String(cursorForBoundaryPrefix(endBoundary)), matchingKeys(page, pattern)]
 }
 
 const flushCommand: CommandSpec = {

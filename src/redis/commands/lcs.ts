@@ -10,19 +10,19 @@ import { type CommandSpec, valueReadSpec } from './command.ts'
  * The size limit of the dynamic programming table. The table has one cell of two bytes for each pair of
  * positions in the two values.
  */
-const maxCells = 16 * 1024 * 1024
+const maxLengthTableCells = 16 * 1024 * 1024
 
 /** A run of consecutive bytes that both values share, with its start position in each value. */
-type CommonRun = { left: number; right: number; length: number }
+type CommonSubstring = { leftStart: number; rightStart: number; length: number }
 
 /**
  * Returns the runs of the longest common subsequence, last run first. Among subsequences of equal length, it
  * chooses the same one as Redis.
  */
-function findCommonRuns(left: Uint8Array, right: Uint8Array): readonly CommonRun[] {
+function findCommonSubstrings(left: Uint8Array, right: Uint8Array): readonly CommonSubstring[] {
   const tableWidth = right.length + 1
-  if ((left.length + 1) * tableWidth > maxCells)
-    throw new RedisError(`ERR The product of the sizes of both values must be below ${maxCells}`)
+  if ((left.length + 1) * tableWidth > maxLengthTableCells)
+    throw new RedisError(`ERR The product of the sizes of both values must be below ${maxLengthTableCells}`)
   const lengthTable = new Uint16Array((left.length + 1) * tableWidth)
   const lcsLength = (i: number, j: number): number => lengthTable[i * tableWidth + j] ?? 0
   for (let i = 1; i <= left.length; i++)
@@ -31,7 +31,7 @@ function findCommonRuns(left: Uint8Array, right: Uint8Array): readonly CommonRun
         left[i - 1] === right[j - 1]
           ? lcsLength(i - 1, j - 1) + 1
           : Math.max(lcsLength(i - 1, j), lcsLength(i, j - 1))
-  const commonRuns: CommonRun[] = []
+  const commonSubstrings: CommonSubstring[] = []
   let i = left.length
   let j = right.length
   while (i > 0 && j > 0) {
@@ -40,11 +40,11 @@ function findCommonRuns(left: Uint8Array, right: Uint8Array): readonly CommonRun
       i -= 1
       j -= 1
     }
-    if (i < matchEnd) commonRuns.push({ left: i, right: j, length: matchEnd - i })
+    if (i < matchEnd) commonSubstrings.push({ leftStart: i, rightStart: j, length: matchEnd - i })
     else if (lcsLength(i - 1, j) > lcsLength(i, j - 1)) i -= 1
     else j -= 1
   }
-  return commonRuns
+  return commonSubstrings
 }
 
 function parseOptions(args: Args): { readonly flags: ReadonlySet<string>; readonly minLength: bigint } {
@@ -69,14 +69,14 @@ export const lcsCommand: CommandSpec = {
   run: ([, first = missingArgument(), second = missingArgument(), ...options], view) => {
     const { flags, minLength } = parseOptions(options)
     const value = view.get(first)?.value ?? Buffer.alloc(0)
-    const commonRuns = findCommonRuns(value, view.get(second)?.value ?? Buffer.alloc(0))
+    const commonSubstrings = findCommonSubstrings(value, view.get(second)?.value ?? Buffer.alloc(0))
     const commonSubsequence = Buffer.concat(
-      commonRuns.toReversed().map(({ left, length }) => value.subarray(left, left + length)),
+      commonSubstrings.toReversed().map(({ leftStart: left, length }) => value.subarray(left, left + length)),
     )
     if (!flags.has('IDX')) return flags.has('LEN') ? commonSubsequence.length : commonSubsequence
-    const ranges = commonRuns
+    const ranges = commonSubstrings
       .filter(({ length }) => length >= minLength)
-      .map(({ left, right, length }) => [
+      .map(({ leftStart: left, rightStart: right, length }) => [
         [left, left + length - 1],
         [right, right + length - 1],
         ...(flags.has('WITHMATCHLEN') ? [length] : []),

@@ -18,17 +18,17 @@ export type UsageStatistics = {
   readonly databases: ReadonlyMap<number, { readonly keys: number; readonly bytes: number }>
 }
 
-type Fields = Readonly<Record<string, string | number | undefined>>
+type InfoSectionFields = Readonly<Record<string, string | number | undefined>>
 
 function maxClients({ budget }: Service): number {
-  return budget.levels.find(({ queue }) => queue === 'connections')?.bound ?? 0
+  return budget.queueLevels.find(({ queue }) => queue === 'connections')?.bound ?? 0
 }
 
 function infoSections(
   service: Service,
   port: number,
   { counts, databases }: UsageStatistics,
-): Readonly<Record<string, Fields>> {
+): Readonly<Record<string, InfoSectionFields>> {
   const { id, version, leader } = service.status
   const { connected_clients, ...totals } = counts?.totals ?? {}
   const uptimeSeconds = process.uptime()
@@ -103,13 +103,13 @@ export function infoReply(
   return { text: sectionTexts.join('\r\n') }
 }
 
-const maxPatterns = 1000
+const maxConfigGetPatterns = 1000
 const notificationsSetting = 'notify-keyspace-events'
 
 /** Answers `CONFIG GET` for the settings that client libraries check, under their Redis names. */
 export function configGet(patterns: Args, service: Service): RedisReply {
-  if (patterns.length > maxPatterns)
-    throw new RedisError(`ERR CONFIG GET must have at most ${maxPatterns} patterns`)
+  if (patterns.length > maxConfigGetPatterns)
+    throw new RedisError(`ERR CONFIG GET must have at most ${maxConfigGetPatterns} patterns`)
   const settings = Object.entries({
     // Every write is on the disks of a majority before it is acknowledged.
     appendonly: 'yes',

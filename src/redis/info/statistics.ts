@@ -3,11 +3,11 @@
 
 /** The totals that `INFO` reports, and for each command its `calls`, `usec` and `failed_calls`. */
 export type CommandCounts = {
-  readonly totals: Record<(typeof totalNames)[number], number>
+  readonly totals: Record<(typeof totalCounterNames)[number], number>
   readonly commands: Map<string, { calls: number; usec: number; failedCalls: number }>
 }
 
-const totalNames = [
+const totalCounterNames = [
   'connected_clients',
   'total_connections_received',
   'total_commands_processed',
@@ -19,10 +19,10 @@ const totalNames = [
 ] as const
 
 /** When this many user names have counters, the counters of the names without a connection are dropped. */
-const maxUsers = 1000
+const maxUsersWithCounters = 1000
 
 function emptyCounts(): CommandCounts {
-  const totals = Object.fromEntries(totalNames.map((name) => [name, 0])) as CommandCounts['totals']
+  const totals = Object.fromEntries(totalCounterNames.map((name) => [name, 0])) as CommandCounts['totals']
   return { totals, commands: new Map() }
 }
 
@@ -43,7 +43,7 @@ export function countCalls(
 export function sumCounts(threads: readonly CommandCounts[]): CommandCounts {
   const sum = emptyCounts()
   for (const { totals, commands } of threads) {
-    for (const name of totalNames) sum.totals[name] += totals[name]
+    for (const name of totalCounterNames) sum.totals[name] += totals[name]
     for (const [name, addedCounts] of commands) countCalls(sum, name, addedCounts)
   }
   return sum
@@ -56,7 +56,7 @@ export class Statistics {
   countsOf(user: string): CommandCounts {
     const existingCounts = this.#countsByUser.get(user)
     if (existingCounts !== undefined) return existingCounts
-    if (this.#countsByUser.size >= maxUsers)
+    if (this.#countsByUser.size >= maxUsersWithCounters)
       for (const [name, { totals }] of this.#countsByUser)
         if (totals.connected_clients === 0) this.#countsByUser.delete(name)
     const counts = emptyCounts()

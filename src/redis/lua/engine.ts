@@ -59,11 +59,15 @@ type LuaScriptRun = {
   readonly callRedis: (args: Args) => RedisReply
   /** The seed of `math.random`. */
   readonly seed: number
-  readonly version: RespVersion
+  readonly respVersion: RespVersion
 }
 
 /** The state of the running script, for the JavaScript functions that Lua calls. */
-type HostState = { script?: LuaScriptRun | undefined; random?: Random48 | undefined; failure?: unknown }
+type RunningScriptState = {
+  script?: LuaScriptRun | undefined
+  random?: Random48 | undefined
+  failure?: unknown
+}
 
 /**
  * The private fields of `lua-redis-wasm` that this module uses. They may change in any release, so
@@ -75,11 +79,11 @@ type EngineInternals = {
 }
 
 export class LuaEngine {
-  readonly #hostState: HostState
+  readonly #hostState: RunningScriptState
   #wasmMemory: Uint8Array | undefined
   #wasmEngine: WasmEngine | undefined
 
-  private constructor(wasm: WasmEngine, memory: Uint8Array, state: HostState) {
+  private constructor(wasm: WasmEngine, memory: Uint8Array, state: RunningScriptState) {
     this.#wasmMemory = memory
     this.#wasmEngine = wasm
     this.#hostState = state
@@ -117,7 +121,7 @@ export class LuaEngine {
       assert.equal(setupEngine.evalWithArgs("assert(loadstring(ARGV[1], '=prelude'))()", [], [prelude]), null)
       return props(...args)
     }
-    const state: HostState = {}
+    const state: RunningScriptState = {}
     const onHostCall = (args: Buffer[]): ReplyValue => {
       try {
         if (state.failure === undefined) return callHost(state, args)
@@ -145,7 +149,7 @@ export class LuaEngine {
    * Runs a Lua script, and returns its reply in RESP, which may be an error reply. Throws `EngineFailure`.
    */
   run(script: LuaScriptRun): Buffer {
-    const { sha, keysAndArgv, version } = script
+    const { sha, keysAndArgv, respVersion } = script
     const state = this.#hostState
     Object.assign(state, { script, random: undefined, failure: undefined })
     let reply: Buffer
@@ -158,7 +162,7 @@ export class LuaEngine {
       )
       assert(Array.isArray(flatReply) && !(state.failure instanceof EngineFailure))
       assert.equal(this.#wasmMemory?.[stackAddresses.overflowFlag], 0)
-      reply = encodeFlatReply(flatReply, version)
+      reply = encodeFlatReply(flatReply, respVersion)
     } catch (cause) {
       this.#wasmEngine = undefined
       this.#wasmMemory = undefined
@@ -172,7 +176,7 @@ export class LuaEngine {
 }
 
 /** Implements the prelude's function `host`, through which Lua calls JavaScript. */
-function callHost(state: HostState, [name, ...args]: Args): ReplyValue {
+function callHost(state: RunningScriptState, [name, ...args]: Args): ReplyValue {
   const { script } = state
   const [firstArg = Buffer.alloc(0)] = args
   const numberArg = () => Number(String(firstArg).replace('inf', 'Infinity'))
@@ -220,7 +224,7 @@ function toLua(reply: RedisReply): ReplyValue {
  * Encodes a Lua script's reply in RESP. Lua returns a nested reply as a flat list of tags and values: see
  * `replyTags` in `prelude.ts`.
  */
-function encodeFlatReply(flatReply: readonly ReplyValue[], version: RespVersion): Buffer {
+function encodeFlatReply(flatReply: readonly ReplyValue[], respVersion: RespVersion): Buffer {
   const parts: ReplyPart[] = []
   for (let at = 0; at < flatReply.length; at++) {
     const tag = flatReply[at]
@@ -228,15 +232,15 @@ function encodeFlatReply(flatReply: readonly ReplyValue[], version: RespVersion)
     if (Buffer.isBuffer(value)) {
       if (tag === replyTags.status) parts.push(encodeLine('+', value))
       else if (tag === replyTags.error) parts.push(encodeLine('-', value))
-      else if (tag === replyTags.verbatim) writeVerbatim(value, version, parts)
-      else if (tag === replyTags.double && version === 3) parts.push(encodeLine(',', value))
-      else if (tag === replyTags.bigNumber && version === 3) parts.push(encodeLine('(', value))
-      else writeReply(value, version, parts)
-    } else if (tag === replyTags.array) parts.push(encodeAggregateHeader('*', Number(value), version))
-    else if (tag === replyTags.map) parts.push(encodeAggregateHeader('%', Number(value), version))
-    else if (tag === replyTags.set) parts.push(encodeAggregateHeader('~', Number(value), version))
-    else if (tag === replyTags.boolean && version === 3) parts.push(value === 1 ? '#t\r\n' : '#f\r\n')
-    else if (tag === replyTags.null) writeReply(null, version, parts)
+      else if (tag === replyTags.verbatim) writeVerbatim(value, respVersion, parts)
+      else if (tag === replyTags.double && respVersion === 3) parts.push(encodeLine(',', value))
+      else if (tag === replyTags.bigNumber && respVersion === 3) parts.push(encodeLine('(', value))
+      else writeReply(value, respVersion, parts)
+    } else if (tag === replyTags.array) parts.push(encodeAggregateHeader('*', Number(value), respVersion))
+    else if (tag === replyTags.map) parts.push(encodeAggregateHeader('%', Number(value), respVersion))
+    else if (tag === replyTags.set) parts.push(encodeAggregateHeader('~', Number(value), respVersion))
+    else if (tag === replyTags.boolean && respVersion === 3) parts.push(value === 1 ? '#t\r\n' : '#f\r\n')
+    else if (tag === replyTags.null) writeReply(null, respVersion, parts)
     else parts.push(`:${value}\r\n`)
   }
   return joinParts(parts)

@@ -47,7 +47,7 @@ export function* evaluateScript(
 }
 
 function* evaluateCommands(view: KeyView, scriptWithEngine: ScriptWithEngine): Generator<void, Uint8Array> {
-  const { commands, version, database, seed, isCombined } = scriptWithEngine.script
+  const { commands, respVersion, database, seed, isCombined } = scriptWithEngine.script
   const startedAt = performance.now()
   const randomGenerator = new Random48(seed)
   const context = { database, random: () => Number(randomGenerator.next()) / 2 ** 31 }
@@ -67,7 +67,7 @@ function* evaluateCommands(view: KeyView, scriptWithEngine: ScriptWithEngine): G
       else
         writeReply(
           view.atomically(() => run(args, view, context)),
-          version,
+          respVersion,
           parts,
         )
     } catch (error) {
@@ -75,10 +75,10 @@ function* evaluateCommands(view: KeyView, scriptWithEngine: ScriptWithEngine): G
       // exceeded size limit, does. Real Redis would have executed this command, so the transaction's other
       // commands may depend on its effect.
       if (isInTransaction && error instanceof TrivetError) throw error
-      writeReply(errorReply(error), version, parts)
+      writeReply(errorReply(error), respVersion, parts)
     }
     if (!isInTransaction) {
-      view.endStep()
+      view.endClientRequest()
       requestCount += 1
     }
     view.countReplyBytes(parts.reduce((sum, { length }) => sum + length, 0))
@@ -144,7 +144,7 @@ function runLuaScript(
     keysAndArgv,
     callRedis,
     seed: context.random() * 2 ** 31,
-    version: script.version,
+    respVersion: script.respVersion,
   })
   if (errorText({ encoded: encodedReply }) !== undefined && view.interruptionResult?.type === 'missing')
     prefetchListedKeys(view, keyListingReply)

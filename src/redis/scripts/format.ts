@@ -14,7 +14,7 @@ import type { RedisReply, RespVersion } from '../resp/reply.ts'
 export const scriptLanguage = 'redis/1'
 
 export type ScriptOptions = {
-  readonly version: RespVersion
+  readonly respVersion: RespVersion
   readonly database: number
   /**
    * The sources of the Lua scripts, by SHA-1. Every encoded command refers to its Lua script by SHA-1, even
@@ -77,10 +77,10 @@ function hasFlag(code: Uint8Array, flag: number): boolean {
 }
 
 export function encodeScript(commands: readonly Command[], options: ScriptOptions): Buffer {
-  const { version, database, luaScripts, isCombined } = options
+  const { respVersion, database, luaScripts, isCombined } = options
   const typeByte =
     (commands.some(({ spec }) => spec.isSlow) ? scriptFlags.slow : 0) |
-    (version === 3 ? scriptFlags.resp3 : 0) |
+    (respVersion === 3 ? scriptFlags.resp3 : 0) |
     (isCombined ? scriptFlags.combined : 0)
   const header: Buffer[] = [Buffer.from(`${database} ${randomInt(2 ** 32)}`)]
   for (const [sha, source] of luaScripts) header.push(Buffer.from(sha), source)
@@ -95,7 +95,7 @@ export function decodeScript(code: Uint8Array): RedisScript {
   for (const [at, source] of header.entries())
     if (at > 0 && at % 2 === 0) luaScripts.set(String(header[at - 1]), source)
   return {
-    version: hasFlag(code, scriptFlags.resp3) ? 3 : 2,
+    respVersion: hasFlag(code, scriptFlags.resp3) ? 3 : 2,
     database,
     seed,
     luaScripts,

@@ -44,7 +44,7 @@ const shutdownMessage = 'LOADING This node is shutting down'
 type WorkerTask = {
   readonly tokenHash: string
   readonly team: string
-  readonly consumer: string
+  readonly resourceConsumerKey: string
   readonly batch: ScriptBatch
   readonly queuedAt: number
   readonly results: JobResult[]
@@ -52,19 +52,19 @@ type WorkerTask = {
 }
 
 /**
- * One worker and its current task. `timer` terminates the worker at the deadline of the running job, or when
+ * One worker and its current task. `terminationTimer` terminates the worker at the deadline of the running job, or when
  * the worker has been idle for too long.
  */
-type WorkerSlot = {
+type PooledWorker = {
   readonly worker: Worker
   isReady: boolean
   task?: WorkerTask | undefined
-  timer?: NodeJS.Timeout
+  terminationTimer?: NodeJS.Timeout
 }
 
 export class WorkerPool {
   readonly #logger: Logger
-  readonly #slots = new Set<WorkerSlot>()
+  readonly #pooledWorkers = new Set<PooledWorker>()
   /**
    * The waiting tasks, in one queue for each client (consumer). A client is usually one secret of a token:
    * see `resourceConsumerKeyOf`.
@@ -82,7 +82,7 @@ export class WorkerPool {
    * reply.
    */
   run(batch: ScriptBatch): Promise<readonly JobResult[]> {
-    const { tokenHash = '', team = '', consumer = '' } = batch.jobs[0] ?? {}
+    const { tokenHash = '', team = '', resourceConsumerKey = '' } = batch.jobs[0] ?? {}
     const firstJobIndexOfOtherToken = batch.jobs.findIndex((job) => job.tokenHash !== tokenHash)
     const batchOfOneToken =
       firstJobIndexOfOtherToken === -1
@@ -90,10 +90,10 @@ export class WorkerPool {
         : { ...batch, jobs: batch.jobs.slice(0, firstJobIndexOfOtherToken) }
     return new Promise((resolve) => {
       const queuedAt = performance.now()
-      this.#queue.push(consumer, {
+      this.#queue.push(resourceConsumerKey, {
         tokenHash,
         team,
-        consumer,
+        resourceConsumerKey: resourceConsumerKey,
         batch: batchOfOneToken,
         queuedAt,
         results: [],
@@ -105,32 +105,35 @@ export class WorkerPool {
 
   /** Aborts the running script of a token. Returns whether the token had a running script. */
   kill(tokenHash: string): boolean {
-    const slot = this.#slotRunningToken(tokenHash)
-    if (slot !== undefined) void this.#terminateWorker(slot, 'ERR Script killed by user with SCRIPT KILL')
-    return slot !== undefined
+    const pooledWorker = this.#workerRunningToken(tokenHash)
+    if (pooledWorker !== undefined)
+      void this.#terminateWorker(pooledWorker, 'ERR Script killed by user with SCRIPT KILL')
+    return pooledWorker !== undefined
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
-    await Promise.all([...this.#slots].map((slot) => this.#terminateWorker(slot, shutdownMessage)))
+    await Promise.all(
+      [...this.#pooledWorkers].map((pooledWorker) => this.#terminateWorker(pooledWorker, shutdownMessage)),
+    )
   }
 
-  #slotRunningToken(tokenHash: string | undefined): WorkerSlot | undefined {
-    return [...this.#slots].find(({ task }) => task?.tokenHash === tokenHash)
+  #workerRunningToken(tokenHash: string | undefined): PooledWorker | undefined {
+    return [...this.#pooledWorkers].find(({ task }) => task?.tokenHash === tokenHash)
   }
 
   #assignWaitingTasks(): void {
-    for (const consumer of this.#queue.groups()) {
-      this.#refuseOverdueTasks(consumer)
-      const task = this.#queue.oldestOf(consumer)
-      const slot = task && this.#findFreeSlot(task)
-      if (slot === undefined || task === undefined) continue
-      slot.task = task
+    for (const resourceConsumerKey of this.#queue.groups()) {
+      this.#refuseOverdueTasks(resourceConsumerKey)
+      const task = this.#queue.oldestOf(resourceConsumerKey)
+      const pooledWorker = task && this.#findFreeWorker(task)
+      if (pooledWorker === undefined || task === undefined) continue
+      pooledWorker.task = task
       this.#queue.delete(task)
-      this.#queue.moveToBack(consumer)
+      this.#queue.moveToBack(resourceConsumerKey)
       this.#moveTeamToBack(task.team)
-      slot.worker.postMessage(task.batch)
-      this.#restartTimer(slot)
+      pooledWorker.worker.postMessage(task.batch)
+      this.#restartTimer(pooledWorker)
     }
     if (this.#queue.size === 0) return
     this.#dispatchTimer ??= setTimeout(() => {
@@ -144,8 +147,9 @@ export class WorkerPool {
    * with more tokens would be served more often.
    */
   #moveTeamToBack(team: string): void {
-    for (const consumer of this.#queue.groups()) {
-      if (this.#queue.oldestOf(consumer)?.team === team) this.#queue.moveToBack(consumer)
+    for (const resourceConsumerKey of this.#queue.groups()) {
+      if (this.#queue.oldestOf(resourceConsumerKey)?.team === team)
+        this.#queue.moveToBack(resourceConsumerKey)
     }
   }
 
@@ -154,15 +158,15 @@ export class WorkerPool {
    * Otherwise that client could run two slow scripts in a row, and another client's wait would exceed
    * `queueTimeoutMs`.
    */
-  #finishTask({ consumer, resolve }: WorkerTask, results: readonly JobResult[]): void {
+  #finishTask({ resourceConsumerKey, resolve }: WorkerTask, results: readonly JobResult[]): void {
     resolve(results)
-    this.#queue.moveToBack(consumer)
+    this.#queue.moveToBack(resourceConsumerKey)
   }
 
-  #refuseOverdueTasks(consumer: string): void {
+  #refuseOverdueTasks(resourceConsumerKey: string): void {
     const overdueCutoff = this.#isClosed ? Number.POSITIVE_INFINITY : performance.now() - queueTimeoutMs
     for (;;) {
-      const task = this.#queue.oldestOf(consumer)
+      const task = this.#queue.oldestOf(resourceConsumerKey)
       if (task === undefined || task.queuedAt >= overdueCutoff) return
       const message = this.#isClosed
         ? shutdownMessage
@@ -172,40 +176,43 @@ export class WorkerPool {
     }
   }
 
-  #findFreeSlot({ team, queuedAt }: WorkerTask): WorkerSlot | undefined {
-    if ([...this.#slots].some(({ task }) => task?.team === team)) return undefined
-    const { size } = this.#slots
+  #findFreeWorker({ team, queuedAt }: WorkerTask): PooledWorker | undefined {
+    if ([...this.#pooledWorkers].some(({ task }) => task?.team === team)) return undefined
+    const { size } = this.#pooledWorkers
     const mayStartWorker =
       size === 0 || (size < maxWorkers && performance.now() - queuedAt >= secondWorkerDelayMs)
-    return this.#slotRunningToken(undefined) ?? (mayStartWorker ? this.#startWorker() : undefined)
+    return this.#workerRunningToken(undefined) ?? (mayStartWorker ? this.#startWorker() : undefined)
   }
 
-  #startWorker(): WorkerSlot {
+  #startWorker(): PooledWorker {
     const worker = new Worker(workerFile, { name: 'redis scripts' })
-    const slot: WorkerSlot = { worker, isReady: false }
-    this.#slots.add(slot)
-    worker.on('message', (message: WorkerMessage) => this.#onWorkerMessage(slot, message))
+    const pooledWorker: PooledWorker = { worker, isReady: false }
+    this.#pooledWorkers.add(pooledWorker)
+    worker.on('message', (message: WorkerMessage) => this.#onWorkerMessage(pooledWorker, message))
     worker.on('error', (error) => this.#logger.error({ err: error }, 'the worker for Redis scripts failed'))
-    worker.on('exit', () => void this.#terminateWorker(slot, 'ERR Internal error: see the log of the node'))
-    return slot
+    worker.on(
+      'exit',
+      () => void this.#terminateWorker(pooledWorker, 'ERR Internal error: see the log of the node'),
+    )
+    return pooledWorker
   }
 
-  #onWorkerMessage(slot: WorkerSlot, message: WorkerMessage): void {
-    if (!this.#slots.has(slot)) return
-    slot.isReady = true
-    if (message !== 'ready') slot.task?.results.push(message.result)
+  #onWorkerMessage(pooledWorker: PooledWorker, message: WorkerMessage): void {
+    if (!this.#pooledWorkers.has(pooledWorker)) return
+    pooledWorker.isReady = true
+    if (message !== 'ready') pooledWorker.task?.results.push(message.result)
     if (message !== 'ready' && message.isLast) {
-      if (slot.task !== undefined) this.#finishTask(slot.task, slot.task.results)
-      slot.task = undefined
+      if (pooledWorker.task !== undefined) this.#finishTask(pooledWorker.task, pooledWorker.task.results)
+      pooledWorker.task = undefined
       this.#assignWaitingTasks()
     }
-    this.#restartTimer(slot)
+    this.#restartTimer(pooledWorker)
   }
 
-  #restartTimer(slot: WorkerSlot): void {
-    if (!slot.isReady) return
-    clearTimeout(slot.timer)
-    const job = slot.task?.batch.jobs[slot.task.results.length]
+  #restartTimer(pooledWorker: PooledWorker): void {
+    if (!pooledWorker.isReady) return
+    clearTimeout(pooledWorker.terminationTimer)
+    const job = pooledWorker.task?.batch.jobs[pooledWorker.task.results.length]
     const timeoutMs =
       job === undefined
         ? idleTimeoutMs
@@ -213,25 +220,25 @@ export class WorkerPool {
           ? scriptTimeouts.slowMs
           : scriptTimeouts.longMs
     const onTimeout = (): void => {
-      if (slot.timer !== timer) return
+      if (pooledWorker.terminationTimer !== timer) return
       void this.#terminateWorker(
-        slot,
+        pooledWorker,
         `ERR A script or transaction must finish within ${timeoutMs} ms: it was stopped and changed nothing`,
       )
     }
     // If this thread was blocked, the timer can fire although the worker's result has already arrived.
     // `setImmediate` lets that result be handled first.
     const timer = setTimeout(() => setImmediate(onTimeout), timeoutMs)
-    slot.timer = timer
+    pooledWorker.terminationTimer = timer
   }
 
   /** Terminates a worker. If a job is running, `message` becomes its error reply. */
-  async #terminateWorker(slot: WorkerSlot, message: string): Promise<void> {
-    if (!this.#slots.delete(slot)) return
-    clearTimeout(slot.timer)
-    const { task } = slot
+  async #terminateWorker(pooledWorker: PooledWorker, message: string): Promise<void> {
+    if (!this.#pooledWorkers.delete(pooledWorker)) return
+    clearTimeout(pooledWorker.terminationTimer)
+    const { task } = pooledWorker
     if (task !== undefined) this.#finishTask(task, [...task.results, abortedJob(encodeAbort(message))])
     this.#assignWaitingTasks()
-    await slot.worker.terminate()
+    await pooledWorker.worker.terminate()
   }
 }

@@ -32,8 +32,8 @@ const spinUserNameSuffix = '+spin'
 export type ServerContext = {
   readonly service: Service
   readonly scripts: Scripts
-  readonly combiner: RequestCombiner
-  readonly feeds: KeyChangeFeeds
+  readonly requestCombiner: RequestCombiner
+  readonly keyChangeFeeds: KeyChangeFeeds
   readonly logger: Logger
   readonly threadState: ThreadState
   readonly metrics:
@@ -203,7 +203,7 @@ export class Client implements ListedClient {
   }
 
   currentFeed(): KeyChangeFeed {
-    return this.server.feeds.feedOf(this.requireDatabase())
+    return this.server.keyChangeFeeds.feedOf(this.requireDatabase())
   }
 
   async authenticate(name: string, secret: Buffer): Promise<void> {
@@ -293,7 +293,7 @@ export class Client implements ListedClient {
     this.server.logger.debug(fields, 'answered')
   }
 
-  describe(): string {
+  clientListLine(): string {
     const { socket, labels, lastCommand } = this
     const secondsSince = (time: number) => Math.floor((performance.now() - time) / 1000)
     const fields = {
@@ -335,6 +335,6 @@ export class Client implements ListedClient {
     this.#login = login
     this.#database = login.database
     if (changesTokenOrStore && this.tracking.isOn)
-      await this.tracking.attachToFeed(this.server.feeds.feedOf(login))
+      await this.tracking.attachToFeed(this.server.keyChangeFeeds.feedOf(login))
   }
 }

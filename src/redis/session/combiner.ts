@@ -23,7 +23,7 @@ import { decodeReplies, encodeScript, type ScriptOptions } from '../scripts/form
  */
 const maxCombinedRequests = 32
 /** Only requests up to this many bytes are combined. Each argument counts as its size plus 32 bytes. */
-const maxRequestBytes = 2048
+const maxCombinableRequestBytes = 2048
 
 type CombinableRequest = {
   readonly caller: ScriptCaller
@@ -112,11 +112,11 @@ export class RequestCombiner {
  */
 function combinationKeyOf({ caller, commands, keyAccess, options }: CombinableRequest): string | undefined {
   if (keyAccess.keys.length === 0 || caller.trace !== undefined) return undefined
-  let combinationKey = `${caller.tokenHash} ${caller.store} ${options.database} ${options.version}`
+  let combinationKey = `${caller.tokenHash} ${caller.store} ${options.database} ${options.respVersion}`
   let requestBytes = 0
   for (const command of commands) {
     for (const { length } of command.args) requestBytes += 32 + length
-    if (requestBytes > maxRequestBytes) return undefined
+    if (requestBytes > maxCombinableRequestBytes) return undefined
     combinationKey += ` ${command.name}`
   }
   for (const sha of options.luaScripts.keys()) combinationKey += ` ${sha}`

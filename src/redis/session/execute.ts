@@ -210,7 +210,7 @@ function keyAccessOf({ tracking, server }: Client, commands: readonly Command[],
     }
   }
   const beforeRead = tracking.isOn
-    ? () => tracking.trackKeys(trackedKeys, () => server.feeds.feedOf(login))
+    ? () => tracking.trackKeys(trackedKeys, () => server.keyChangeFeeds.feedOf(login))
     : undefined
   return { keys, valueKeys, writtenKeys, beforeRead }
 }
@@ -251,14 +251,14 @@ async function submitScript(
   commands: readonly Command[],
   { login, watchedRevisions, maxBytes, luaScripts }: ExecuteOptions & Pick<ScriptOptions, 'luaScripts'>,
 ): Promise<readonly RedisReply[]> {
-  const { scripts, combiner } = client.server
+  const { scripts, requestCombiner } = client.server
   const isSpinCompareAndSwap = login.isSpin && watchedRevisions !== undefined
   const caller = callerOf(client, login, isSpinCompareAndSwap ? spinCompareAndSwapTimeoutMs : undefined)
   const keyAccess = keyAccessOf(client, commands, login)
-  const options = { version: client.respVersion, database: login.database, luaScripts }
+  const options = { respVersion: client.respVersion, database: login.database, luaScripts }
   const isReadOnly = commands.every(({ spec }) => spec.access !== 'write')
   if (!isReadOnly && watchedRevisions === undefined && !client.tracking.isOn) {
-    const replies = await combiner.run({ caller, commands, keyAccess, options })
+    const replies = await requestCombiner.run({ caller, commands, keyAccess, options })
     if (replies !== undefined) return replies
   }
   const result = await scripts.run(caller, {

@@ -104,7 +104,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   },
 
   'CLIENT|ID': ({ id }) => id,
-  'CLIENT|INFO': (client) => ({ text: client.describe() }),
+  'CLIENT|INFO': (client) => ({ text: client.clientListLine() }),
   'CLIENT|LIST': listClients,
   'CLIENT|GETNAME': ({ labels }) => labels.name || null,
   'CLIENT|SETNAME': ({ labels }, [, , name = missingArgument()]) => {

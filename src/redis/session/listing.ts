@@ -8,10 +8,10 @@ import { fromLatin1, toLatin1 } from '../../service/scripts/key-view.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import {
-  boundaryBetween,
-  boundaryLengthOf,
-  cursorForBoundary,
-  findBoundary,
+  boundaryPrefixBetween,
+  boundaryPrefixLengthOf,
+  cursorForBoundaryPrefix,
+  findBoundaryPrefix,
   maxExtraPageKeys,
   unknownCursorError,
 } from '../commands/cursor.ts'
@@ -41,7 +41,7 @@ type ListingOptions = {
    */
   readonly distinctPrefixLength?: number
   /** Returns how many bytes of earlier pages the caller still retains. */
-  readonly retainedBytes?: () => number
+  readonly retainedBytesOfEarlierPages?: () => number
 }
 
 /**
@@ -54,7 +54,7 @@ async function* keyPages(
 ): AsyncGenerator<{ readonly keys: Buffer[]; readonly hasMorePages: boolean }> {
   const { auth, reads, limits } = client.server.service
   const permit = await client.authorize('read')
-  const costOf = (bytes: number): number => (listing.retainedBytes?.() ?? 0) + bytes
+  const costOf = (bytes: number): number => (listing.retainedBytesOfEarlierPages?.() ?? 0) + bytes
   const options = { reservation: client.memory.reservations.output, values: false, costOf }
   // Truncate the pattern's prefix, because a pattern may be longer than the longest valid key.
   for (const prefix of reads.readablePrefixes(permit, listing.prefix?.subarray(0, limits.keyBytes))) {
@@ -106,7 +106,7 @@ async function findKeys(
   for await (const { keys, hasMorePages } of keyPages(client, {
     prefix: literalPrefix(pattern),
     start,
-    retainedBytes: () => foundBytes,
+    retainedBytesOfEarlierPages: () => foundBytes,
   })) {
     // Copy the matching keys into new buffers. Otherwise a few matches would keep the shared buffer of all
     // examined keys in memory.
@@ -125,7 +125,7 @@ async function findKeys(
       lastPageKey === lookaheadKey
     )
       continue
-    const nextBoundary = boundaryBetween(lastPageKey, lookaheadKey)
+    const nextBoundary = boundaryPrefixBetween(lastPageKey, lookaheadKey)
     return { foundKeys: foundKeys.filter((key) => key.compare(nextBoundary) < 0), nextBoundary }
   }
   return { foundKeys }
@@ -160,7 +160,7 @@ export async function scan(client: Client, args: Args): Promise<RedisReply> {
   const { foundKeys, nextBoundary } = await findKeys(client, { pattern, start, keysToExamine })
   if (!includesStringType) return ['0', []]
   if (nextBoundary === undefined) return ['0', foundKeys]
-  const nextCursor = cursorForBoundary(nextBoundary)
+  const nextCursor = cursorForBoundaryPrefix(nextBoundary)
   for (const name of [cursorNameOf(nextCursor), latestCursorName])
     threadState.rememberCursor(name, toLatin1(nextBoundary))
   return [String(nextCursor), foundKeys]
@@ -185,9 +185,9 @@ async function findCursorBoundary(
     for await (const { keys } of keyPages(client, {
       prefix,
       start,
-      distinctPrefixLength: boundaryLengthOf(cursor),
+      distinctPrefixLength: boundaryPrefixLengthOf(cursor),
     })) {
-      const boundary = findBoundary(cursor, keys)
+      const boundary = findBoundaryPrefix(cursor, keys)
       if (boundary !== undefined) return boundary
       if (performance.now() > deadline) throw unknownCursorError()
     }

@@ -2,7 +2,7 @@
 // prefix as the store's records.
 
 import { countLimits, type KeyCount, type PrefixCount } from '../../protocol/levels.ts'
-import { lockSegment } from '../../protocol/undo.ts'
+import { lockKeyMarker } from '../../protocol/undo.ts'
 import { type CountOptions, checkLimit, limitItems } from '../levels.ts'
 import type { KeysOptions } from '../types.ts'
 
@@ -16,7 +16,7 @@ type CountKeys = (options: CountOptions) => Promise<KeyCount>
 const maxBufferedRows = 100
 
 export function isLockKey(key: string): boolean {
-  return key.includes(lockSegment)
+  return key.includes(lockKeyMarker)
 }
 
 /**
@@ -85,9 +85,9 @@ async function countLocks(countKeys: CountKeys, options: CountOptions): Promise<
   // Uses `/.lock/` as the delimiter, so that the count has one group for each lock. A node looks for
   // delimiters only after the prefix, and the prefix may end with the first part of `/.lock/`. In that case
   // the remaining part is added as another delimiter.
-  const delimiter = Array.from(lockSegment, (_, offset) => offset)
-    .filter((offset) => prefix.endsWith(lockSegment.slice(0, offset)))
-    .map((offset) => lockSegment.slice(offset))
+  const delimiter = Array.from(lockKeyMarker, (_, offset) => offset)
+    .filter((offset) => prefix.endsWith(lockKeyMarker.slice(0, offset)))
+    .map((offset) => lockKeyMarker.slice(offset))
   const { prefixes = [], ...totals } = await countKeys({ ...options, delimiter, limit: countLimits.prefixes })
   if (prefixes.length < countLimits.prefixes)
     return { ...totals, prefixes: prefixes.filter((row) => isLockKey(row.prefix)) }

@@ -30,17 +30,17 @@ export type NewToken = {
  */
 export function parseNewToken(request: NewToken): {
   readonly secret: string
-  readonly minted: TokenDefinition
+  readonly tokenDefinition: TokenDefinition
 } {
   const { name, ttl } = request
   const secret = request.secret === undefined ? newSecret() : parseSecret(request.secret)
-  const minted = {
+  const tokenDefinition = {
     name,
     hash: hashSecret(secret),
     principal: principalOf(request),
     ...(ttl === undefined ? {} : { ttl: parseBoundedDuration('ttl', ttl) }),
   }
-  return { secret, minted }
+  return { secret, tokenDefinition: tokenDefinition }
 }
 
 export type TokenUpdate = Pick<NewToken, 'ttl' | 'admin' | 'monitor' | 'backup' | 'stores' | 'mint'>

@@ -53,7 +53,10 @@ export type KeySet = {
 }
 
 /** A JSON object that was fetched from an issuer, and the `Date` header of its response. */
-type JsonDocument = { readonly fields: Readonly<Record<string, unknown>>; readonly date: string | undefined }
+type JsonDocument = {
+  readonly fields: Readonly<Record<string, unknown>>
+  readonly dateHeader: string | undefined
+}
 
 type PublishedKeys = JsonDocument & { readonly issuer: string }
 
@@ -191,13 +194,13 @@ async function fetchFromKubernetes(
 }
 
 function keySetOf(
-  { issuer, fields: { keys }, date = '' }: PublishedKeys,
+  { issuer, fields: { keys }, dateHeader = '' }: PublishedKeys,
   { fetchNumber, now }: { readonly fetchNumber: number; readonly now: number },
 ): KeySet {
   if (!Array.isArray(keys) || keys.length > maxKeys)
     throw new Error(`${issuer} must publish a list of at most ${maxKeys} keys`)
   const findKey = createLocalJWKSet({ keys } satisfies JSONWebKeySet)
-  const issuerTime = Date.parse(date)
+  const issuerTime = Date.parse(dateHeader)
   const clockOffsetMs = Number.isNaN(issuerTime) ? undefined : issuerTime - now
   return { issuer, findKey, keyIds: new Set(keys.map(({ kid }) => kid)), fetchNumber, clockOffsetMs }
 }
@@ -234,7 +237,7 @@ async function getJson(url: URL, options: https.RequestOptions): Promise<JsonDoc
       if (receivedBytes > maxDocumentBytes) throw new Error(`it has more than ${maxDocumentBytes} bytes`)
       chunks.push(chunk)
     }
-    return { fields: Object(JSON.parse(Buffer.concat(chunks).toString())), date: response.headers.date }
+    return { fields: Object(JSON.parse(Buffer.concat(chunks).toString())), dateHeader: response.headers.date }
   } catch (cause) {
     response?.destroy()
     const { message, code } = Object(cause)

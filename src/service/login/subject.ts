@@ -9,7 +9,7 @@ import {
   subjectPlaceholder,
 } from '../../node/config/subject-prefixes.ts'
 import { loginLimits } from '../../protocol/login.ts'
-import { lockSegment } from '../../protocol/undo.ts'
+import { lockKeyMarker } from '../../protocol/undo.ts'
 import { maxNameLength } from '../../store/model/names.ts'
 import type { Grant } from '../../store/model/tokens.ts'
 import type { Claims } from './claims.ts'
@@ -63,7 +63,7 @@ function subjectOf({ sub }: Claims, grants: readonly Grant[]): string {
     throw new Error(
       `the subject ${printableJson(sub)} could leave its prefix: use ${encodedSubjectPlaceholder} in the rule`,
     )
-  if (grants.some(hasSubjectPlaceholder) && (sub === '.' || sub === '..' || `/${sub}/` === lockSegment))
+  if (grants.some(hasSubjectPlaceholder) && (sub === '.' || sub === '..' || `/${sub}/` === lockKeyMarker))
     throw new Error(`the subject ${printableJson(sub)} could leave its prefix`)
   return sub
 }

@@ -63,9 +63,9 @@ async function warnOfApiServerAudience({ name, issuer, audience }: LoginRule): P
  * Returns the audiences of the Kubernetes API server. They are read from the default service account token of
  * the node's pod.
  */
-async function audiencesOfPod(account: string): Promise<readonly unknown[]> {
+async function audiencesOfPod(serviceAccountDirectory: string): Promise<readonly unknown[]> {
   try {
-    const [, payload = ''] = (await readFile(join(account, 'token'), 'utf8')).split('.')
+    const [, payload = ''] = (await readFile(join(serviceAccountDirectory, 'token'), 'utf8')).split('.')
     return [JSON.parse(Buffer.from(payload, 'base64url').toString()).aud].flat()
   } catch {
     // The pod's token cannot be read, so the audiences are unknown. No warning is needed: without that token

@@ -16,7 +16,7 @@ import type { Permit } from '../permit.ts'
 import type { ScriptDependencies } from './dependencies.ts'
 import { fromLatin1, toLatin1, tooManyKeysError } from './key-view.ts'
 import { errorResponse, type ScriptRequest, type ScriptResponse } from './messages.ts'
-import type { JobResult, ScriptJob, StepWrites } from './types.ts'
+import type { JobResult, ScriptJob, WritesOfOneRevision } from './types.ts'
 import { valuesTooLargeError, WorkingSet } from './working-set.ts'
 
 /** One script to evaluate, with its permit and the keys that it has declared. */
@@ -37,16 +37,16 @@ export type ScriptAttempt = {
   readonly outcome: Outcome
   readonly response: ScriptResponse | undefined
   /** Whether the leader locked the script's keys against other writes during this attempt. */
-  readonly wasLocked?: boolean
+  readonly wereKeysLocked?: boolean
 }
 
 /**
- * The log commands that commit a group of evaluated scripts. `toAttempts` converts the results of these
+ * The log commands that commit a group of evaluated scripts. `toScriptAttempts` converts the results of these
  * commands to one result for each script.
  */
 export type CommitPlan = {
   readonly commands: readonly Command[]
-  readonly toAttempts: (
+  readonly toScriptAttempts: (
     results: readonly SettledResult<CommandResult>[],
   ) => readonly SettledResult<ScriptAttempt>[]
 }
@@ -70,7 +70,7 @@ type EvaluationOptions = ScriptDependencies & {
  * bytes. The remaining scripts go to the next evaluation. The limits keep an evaluation short, because other
  * writes of the locked keys wait for it.
  */
-const evaluationLimits = { ms: 25, bytes: 4 * 1024 * 1024 } as const
+const limitsPerEvaluation = { ms: 25, bytes: 4 * 1024 * 1024 } as const
 /** How long an evaluation may keep loading keys that its scripts did not declare, in milliseconds. */
 const undeclaredKeysTimeoutMs = 8000
 /**
@@ -111,7 +111,7 @@ export class ScriptGroupEvaluator {
       reservation,
       memoryWaitOptions: () => ({ deadline: clock.monotonic() + maxMemoryWaitMs }),
       expiryCutoff: isLogTime ? time : 0,
-      freeBytes: tasks.reduce((sum, { request }) => sum + 1024 + request.code.length, 0),
+      bytesLeftForOutput: tasks.reduce((sum, { request }) => sum + 1024 + request.code.length, 0),
     })
   }
 
@@ -129,10 +129,10 @@ export class ScriptGroupEvaluator {
     const taskResults = this.#results
     try {
       await this.#loadDeclaredKeys()
-      const endsAt = clock.monotonic() + evaluationLimits.ms
+      const endsAt = clock.monotonic() + limitsPerEvaluation.ms
       const isOverEvaluationLimit = () =>
         clock.monotonic() > endsAt ||
-        this.#workingSet.writtenBytes + this.#workingSet.valueBytes > evaluationLimits.bytes
+        this.#workingSet.writtenBytes + this.#workingSet.loadedValueBytes > limitsPerEvaluation.bytes
       while (
         taskResults.length === 0 ||
         (taskResults.length < this.#tasks.length && !isOverEvaluationLimit())
@@ -168,12 +168,12 @@ export class ScriptGroupEvaluator {
     await this.#workingSet.load(
       keysNeedingValues,
       metadataKeys,
-      tasks.length === 1 ? tasks[0].request.maxBytes : evaluationLimits.bytes,
+      tasks.length === 1 ? tasks[0].request.maxBytes : limitsPerEvaluation.bytes,
     )
     if (tasks.length > 1)
       this.#sizeBeforeTask = {
         keys: this.#workingSet.keyStates.size,
-        valueBytes: this.#workingSet.valueBytes,
+        valueBytes: this.#workingSet.loadedValueBytes,
       }
   }
 
@@ -204,7 +204,7 @@ export class ScriptGroupEvaluator {
 
   async #runInterpreter(tasks: readonly ScriptTask[]): Promise<readonly JobResult[]> {
     const { interpreter, limits, time } = this.#options
-    const { keyStates, keysByPrefix, freeBytes } = this.#workingSet
+    const { keyStates, keysByPrefix, bytesLeftForOutput } = this.#workingSet
     try {
       const results = await interpreter.run({
         jobs: tasks.map(({ permit, request }) => jobOf(permit, request)),
@@ -212,7 +212,7 @@ export class ScriptGroupEvaluator {
         keysByPrefix,
         now: time,
         limits: { keyBytes: limits.keyBytes, valueBytes: this.#tasks[0].permit.maxValueBytes },
-        freeBytes,
+        bytesLeftForOutput: bytesLeftForOutput,
       })
       if (results.length === 0) throw new Error('The interpreter returned no result')
       return results
@@ -250,13 +250,13 @@ export class ScriptGroupEvaluator {
       // The limit for writes and the reply is `maxBytes` plus the size of the script itself. The script
       // contains the values that the client has sent, and writing those values must not use up `maxBytes`.
       const limitBytes = maxBytes + request.code.length
-      if (result.bytes > limitBytes) throw valuesTooLargeError(maxBytes)
+      if (result.neededBytes > limitBytes) throw valuesTooLargeError(maxBytes)
       const bytesForRemainingTasks = Math.min(
-        evaluationLimits.bytes,
-        result.bytes * (this.#tasks.length - this.#results.length),
+        limitsPerEvaluation.bytes,
+        result.neededBytes * (this.#tasks.length - this.#results.length),
       )
-      return workingSet.growFreeBytes(
-        Math.max(Math.min(limitBytes, 2 * result.bytes), 2 * bytesForRemainingTasks),
+      return workingSet.reserveForOutput(
+        Math.max(Math.min(limitBytes, 2 * result.neededBytes), 2 * bytesForRemainingTasks),
       )
     }
     if (this.#options.clock.monotonic() > this.#undeclaredKeysDeadline)
@@ -264,17 +264,17 @@ export class ScriptGroupEvaluator {
         'deadline-exceeded',
         'The request used too many keys that it did not declare, and had no effect',
       )
-    if (workingSet.keyStates.size - this.#sizeBeforeTask.keys + result.keys.length > maxScriptKeys)
+    if (workingSet.keyStates.size - this.#sizeBeforeTask.keys + result.keysToLoad.length > maxScriptKeys)
       throw tooManyKeysError()
-    for (const prefix of result.prefixes) await workingSet.loadKeysWithPrefix(prefix)
-    const needsValues = result.values.length > 0
-    const keysNeedingValues = new Set(needsValues ? result.values : result.keys)
-    const remainingBytes = maxBytes - (workingSet.valueBytes - this.#sizeBeforeTask.valueBytes)
+    for (const prefix of result.prefixesToList) await workingSet.loadKeysWithPrefix(prefix)
+    const needsValues = result.valueKeysToLoad.length > 0
+    const keysNeedingValues = new Set(needsValues ? result.valueKeysToLoad : result.keysToLoad)
+    const remainingBytes = maxBytes - (workingSet.loadedValueBytes - this.#sizeBeforeTask.valueBytes)
     const limitBytes = needsValues ? remainingBytes : Math.min(remainingBytes, maxUndeclaredValueBytes)
-    const hasAllValues = await (isReadOnly && this.#tasks.length === 1
-      ? workingSet.reload(keysNeedingValues, workingSet.valueBytes + limitBytes)
-      : workingSet.load(keysNeedingValues, result.keys, limitBytes))
-    if (needsValues && !hasAllValues) throw valuesTooLargeError(maxBytes)
+    const hasLoadedAllValues = await (isReadOnly && this.#tasks.length === 1
+      ? workingSet.reload(keysNeedingValues, workingSet.loadedValueBytes + limitBytes)
+      : workingSet.load(keysNeedingValues, result.keysToLoad, limitBytes))
+    if (needsValues && !hasLoadedAllValues) throw valuesTooLargeError(maxBytes)
   }
 
   /**
@@ -282,9 +282,9 @@ export class ScriptGroupEvaluator {
    * memory reserved for it.
    */
   #acceptResult({ permit, request }: ScriptTask, result: Extract<JobResult, { type: 'done' }>): boolean {
-    const { reply, writesByStep, listedPrefixes } = result
+    const { reply, writesByRevision, listedPrefixes } = result
     const workingSet = this.#workingSet
-    if (reply.length > request.replyBytes) {
+    if (reply.length > request.reservedReplyBytes) {
       this.#finishTask(withEmptyWriteSet(permit, { type: 'reserve', bytes: reply.length }))
       return false
     }
@@ -292,7 +292,7 @@ export class ScriptGroupEvaluator {
     const readKeys =
       watchedReads.length === 0 ? result.readKeys : new Map([...result.readKeys, ...watchedReads])
     if (readKeys.size > maxScriptKeys) throw tooManyKeysError()
-    const writtenKeyCount = writesByStep.reduce((sum, step) => sum + step.size, 0)
+    const writtenKeyCount = writesByRevision.reduce((sum, step) => sum + step.size, 0)
     const listedKeyCount = listedPrefixes.reduce(
       (sum, prefix) => sum + (workingSet.keysByPrefix.get(prefix)?.length ?? 0),
       0,
@@ -307,21 +307,24 @@ export class ScriptGroupEvaluator {
       token,
       store,
       expected: expectations,
-      steps: writesByStep.map(scriptWritesOf),
+      steps: writesByRevision.map(scriptWritesOf),
       reply: noReply,
     }
     if (maxEncodedScriptBytes(writeSet) > maxCommandBytes - valueOverheadBytes) {
       const message = `A write must have at most ${maxBodyBytes} bytes: split it into smaller ones`
       throw new TrivetError('request-too-large', message, { limit: maxBodyBytes })
     }
-    workingSet.addWrites(writesByStep, reply.length)
+    workingSet.addWrites(writesByRevision, reply.length)
     this.#finishTask({ response: { type: 'reply', reply }, writeSet })
     return true
   }
 
   #finishTask(evaluated: EvaluatedScript): void {
     this.#results.push(evaluated)
-    this.#sizeBeforeTask = { keys: this.#workingSet.keyStates.size, valueBytes: this.#workingSet.valueBytes }
+    this.#sizeBeforeTask = {
+      keys: this.#workingSet.keyStates.size,
+      valueBytes: this.#workingSet.loadedValueBytes,
+    }
   }
 }
 
@@ -334,7 +337,7 @@ export function jobOf(
     tokenHash: token.hash,
     tokenName: token.name,
     team: teamOf(token),
-    consumer: resourceConsumerKeyOf(token),
+    resourceConsumerKey: resourceConsumerKeyOf(token),
     principal: token.principal,
     store,
     isReadOnly,
@@ -348,7 +351,7 @@ export function withEmptyWriteSet(
   return { response, writeSet: { type: 'writeSet', token, store, expected: [], steps: [], reply: noReply } }
 }
 
-function scriptWritesOf(step: StepWrites): ScriptWrite[] {
+function scriptWritesOf(step: WritesOfOneRevision): ScriptWrite[] {
   return Array.from(step, ([keyString, writtenState]): ScriptWrite => {
     if (writtenState === undefined) return { type: 'delete', key: fromLatin1(keyString) }
     const { value, contentType, expires } = writtenState

@@ -14,8 +14,8 @@ import type { ScriptDependencies } from './dependencies.ts'
 import type { ScriptTask } from './evaluation.ts'
 import { toLatin1 } from './key-view.ts'
 
-export type LockClaim = Pick<KeyLockScope, 'holdMs' | 'isExclusive'>
-export type TaskWithLockClaim = ScriptTask & { readonly lockClaim: LockClaim }
+export type KeyLockTerms = Pick<KeyLockScope, 'holdMs' | 'isExclusive'>
+export type TaskWithLockTerms = ScriptTask & { readonly lockTerms: KeyLockTerms }
 
 /**
  * Builds the command that releases a key lock. The caller must propose the commands that commit the scripts'
@@ -39,7 +39,7 @@ export class KeyLocker {
   readonly #dependencies: ScriptDependencies
   /** The time of the last conflict for each queue of scripts, by the queue's name (see `queueNameOf`). */
   readonly #conflictTimes = new Map<string, number>()
-  #ignoredLockRequest: { readonly leader: string | undefined; readonly until: number } | undefined
+  #ignoredLockRequest: { readonly leader: string | undefined; readonly retryAt: number } | undefined
 
   constructor(dependencies: ScriptDependencies) {
     this.#dependencies = dependencies
@@ -52,7 +52,7 @@ export class KeyLocker {
     return (
       ignoredRequest !== undefined &&
       ignoredRequest.leader === node.leader &&
-      clock.monotonic() < ignoredRequest.until
+      clock.monotonic() < ignoredRequest.retryAt
     )
   }
 
@@ -73,18 +73,18 @@ export class KeyLocker {
    * tasks can still be evaluated then.
    */
   async lock(
-    tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]],
+    tasks: readonly [TaskWithLockTerms, ...TaskWithLockTerms[]],
   ): Promise<ReleaseCommandBuilder | undefined> {
     if (this.isUnsupportedByLeader) return undefined
     const { node, clock } = this.#dependencies
     const { store, deadline } = tasks[0].permit
     const lockId = String(this.#dependencies.random())
-    const request: KeyLockRequest = { type: 'hold', id: lockId, ...mergeLockClaims(tasks) }
+    const request: KeyLockRequest = { type: 'hold', id: lockId, ...mergeLockTerms(tasks) }
     try {
       const { outcome } = await node.execute(keyLockCommand(request), { deadline })
       if (outcome.type === 'done')
         return (count) => keyLockCommand({ type: 'release', id: lockId, store, count })
-      this.#ignoredLockRequest = { leader: node.leader, until: clock.monotonic() + lockRetryDelayMs }
+      this.#ignoredLockRequest = { leader: node.leader, retryAt: clock.monotonic() + lockRetryDelayMs }
     } catch (error) {
       // If it is unknown whether the lock was granted, continue as if it was not. That is safe, because a key
       // lock changes no data and expires by itself.
@@ -107,15 +107,15 @@ export function queueNameOf({ permit, keys: [key] }: ScriptTask): string {
  * keys from the script that asks for the longest lock. The keys of the other scripts are added if the token
  * may write them.
  */
-function mergeLockClaims(tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]]): KeyLockScope {
+function mergeLockTerms(tasks: readonly [TaskWithLockTerms, ...TaskWithLockTerms[]]): KeyLockScope {
   const taskWithLongestLock = tasks.reduce((max, task) =>
-    task.lockClaim.holdMs > max.lockClaim.holdMs ? task : max,
+    task.lockTerms.holdMs > max.lockTerms.holdMs ? task : max,
   )
-  const { permit, lockClaim } = taskWithLongestLock
+  const { permit, lockTerms } = taskWithLongestLock
   const keys = new Map<string, Uint8Array>()
   for (const task of [taskWithLongestLock, ...tasks]) {
     for (const key of task.keys.slice(0, maxLockedKeys - keys.size))
       if (task === taskWithLongestLock || permit.hasGrant('read-write', key)) keys.set(toLatin1(key), key)
   }
-  return { token: permit.tokenHash, store: permit.store, keys: [...keys.values()], ...lockClaim }
+  return { token: permit.tokenHash, store: permit.store, keys: [...keys.values()], ...lockTerms }
 }

@@ -48,7 +48,7 @@ export function* runJob(
  * Returns the result for a script that was aborted. The result has only this reply, and no reads or writes.
  */
 export function abortedJob(reply: Uint8Array): JobResult {
-  return { type: 'done', reply, readKeys: new Map(), listedPrefixes: [], writesByStep: [] }
+  return { type: 'done', reply, readKeys: new Map(), listedPrefixes: [], writesByRevision: [] }
 }
 
 type UnloadedData = {
@@ -70,12 +70,12 @@ export class KeyView {
   readonly #readKeys = new Map<string, 'existence' | 'content'>()
   readonly #listedPrefixes: string[] = []
   /**
-   * The writes of the finished steps, one map for each revision that they will get (see `endStep`). The next
+   * The writes of the finished steps, one map for each revision that they will get (see `endClientRequest`). The next
    * field, `#finishedWrites`, merges these maps into the latest write of each key.
    */
-  readonly #writesByStep: Map<string, WrittenEntry>[] = []
+  readonly #writesByRevision: Map<string, WrittenEntry>[] = []
   readonly #finishedWrites = new Map<string, WrittenEntry>()
-  /** The writes since the last call of `endStep`. */
+  /** The writes since the last call of `endClientRequest`. */
   #currentWrites = new Map<string, WrittenEntry>()
   /**
    * One undo log for each running call of `atomically`. An undo log has the entries of `#currentWrites` as
@@ -200,13 +200,17 @@ export class KeyView {
    * share a revision. But if a step writes a key that the current revision has already written, it starts a
    * new revision, so that watchers see both writes. This method must not be called inside `atomically`.
    */
-  endStep(): void {
+  endClientRequest(): void {
     const currentWrites = this.#currentWrites
     if (currentWrites.size === 0) return
-    const lastStep = this.#writesByStep.at(-1)
-    if (lastStep === undefined || [...currentWrites.keys()].some((keyString) => lastStep.has(keyString)))
-      this.#writesByStep.push(currentWrites)
-    else for (const [keyString, writtenEntry] of currentWrites) lastStep.set(keyString, writtenEntry)
+    const writesOfLastRevision = this.#writesByRevision.at(-1)
+    if (
+      writesOfLastRevision === undefined ||
+      [...currentWrites.keys()].some((keyString) => writesOfLastRevision.has(keyString))
+    )
+      this.#writesByRevision.push(currentWrites)
+    else
+      for (const [keyString, writtenEntry] of currentWrites) writesOfLastRevision.set(keyString, writtenEntry)
     for (const [keyString, writtenEntry] of currentWrites) this.#finishedWrites.set(keyString, writtenEntry)
     this.#currentWrites = new Map()
   }
@@ -240,7 +244,12 @@ export class KeyView {
   get interruptionResult(): JobResult | undefined {
     if (this.#unloadedData === undefined) return this.#overLimitResult
     const { keys, values, prefixes } = this.#unloadedData
-    return { type: 'missing', keys: [...keys], values: [...values], prefixes: [...prefixes] }
+    return {
+      type: 'missing',
+      keysToLoad: [...keys],
+      valueKeysToLoad: [...values],
+      prefixesToList: [...prefixes],
+    }
   }
 
   /** Ends the job, and lets later jobs of the batch see its writes. */
@@ -248,10 +257,10 @@ export class KeyView {
     const writtenAndReplyBytes = this.#writtenBytes + reply.length
     const { interruptionResult } = this
     if (interruptionResult !== undefined) return interruptionResult
-    if (writtenAndReplyBytes > this.#batch.freeBytes)
-      return { type: 'out-of-memory', bytes: writtenAndReplyBytes }
-    this.endStep()
-    this.#batch.freeBytes -= writtenAndReplyBytes
+    if (writtenAndReplyBytes > this.#batch.bytesLeftForOutput)
+      return { type: 'out-of-memory', neededBytes: writtenAndReplyBytes }
+    this.endClientRequest()
+    this.#batch.bytesLeftForOutput -= writtenAndReplyBytes
     for (const [keyString, writtenEntry] of this.#finishedWrites)
       this.#batch.keyStates.set(keyString, writtenEntry)
     return {
@@ -259,7 +268,7 @@ export class KeyView {
       reply,
       readKeys: this.#readKeys,
       listedPrefixes: this.#listedPrefixes,
-      writesByStep: this.#writesByStep,
+      writesByRevision: this.#writesByRevision,
     }
   }
 
@@ -315,8 +324,8 @@ export class KeyView {
   #checkWriteAndReplyLimits(): void {
     const writtenAndReplyBytes = this.#writtenBytes + this.#replyBytes
     if (this.#writeCount > maxScriptKeys) this.#overLimitResult ??= { type: 'too-many-keys' }
-    if (writtenAndReplyBytes > this.#batch.freeBytes)
-      this.#overLimitResult ??= { type: 'out-of-memory', bytes: writtenAndReplyBytes }
+    if (writtenAndReplyBytes > this.#batch.bytesLeftForOutput)
+      this.#overLimitResult ??= { type: 'out-of-memory', neededBytes: writtenAndReplyBytes }
     if (this.#overLimitResult !== undefined)
       throw new TrivetError('request-too-large', 'The request must write or return less')
   }

@@ -18,13 +18,13 @@ import {
   ScriptGroupEvaluator,
   type ScriptTask,
 } from './evaluation.ts'
-import { KeyLocker, queueNameOf, type ReleaseCommandBuilder, type TaskWithLockClaim } from './key-locker.ts'
+import { KeyLocker, queueNameOf, type ReleaseCommandBuilder, type TaskWithLockTerms } from './key-locker.ts'
 import { planCommitAsTransaction } from './legacy/as-transaction.ts'
 
-type WaitingTask = TaskWithLockClaim &
+type WaitingTask = TaskWithLockTerms &
   PromiseWithResolvers<ScriptAttempt> & { readonly needsKeyLock: boolean }
 /** The scripts of one queue that are evaluated and committed together. */
-type RoundTasks = readonly [WaitingTask, ...WaitingTask[]]
+type TasksCommittedTogether = readonly [WaitingTask, ...WaitingTask[]]
 
 /**
  * A commit gets at least this many milliseconds, even beyond the script's deadline. Otherwise a commit that
@@ -57,7 +57,7 @@ export class LocalEvaluator {
    * `NodeApi.execute`.
    */
   attempt(
-    task: TaskWithLockClaim,
+    task: TaskWithLockTerms,
     { hadConflict }: { readonly hadConflict: boolean },
   ): Promise<ScriptAttempt> {
     const { isReadOnly } = task.request
@@ -100,7 +100,9 @@ export class LocalEvaluator {
    * Evaluates and commits the scripts at the front of a queue, and settles their promises. At least one
    * script is settled. Never rejects.
    */
-  async #runRound(getWaitingTasks: () => RoundTasks): Promise<readonly SettledResult<ScriptAttempt>[]> {
+  async #runRound(
+    getWaitingTasks: () => TasksCommittedTogether,
+  ): Promise<readonly SettledResult<ScriptAttempt>[]> {
     const { node, budget, clock } = this.#dependencies
     let tasks = getWaitingTasks()
     const reservation = budget.scripts.reservation(tasks[0].permit.tokenHash)
@@ -113,9 +115,9 @@ export class LocalEvaluator {
       throwIfAbortedOrTimedOut(tasks[0], clock.monotonic())
       commitPlan = await this.#evaluate(tasks, reservation)
     } catch (error) {
-      commitPlan = { commands: [], toAttempts: () => [{ error }] }
+      commitPlan = { commands: [], toScriptAttempts: () => [{ error }] }
     }
-    const { commands, toAttempts } = commitPlan
+    const { commands, toScriptAttempts } = commitPlan
     const commandsToSend =
       releaseCommandOf === undefined ? commands : [...commands, releaseCommandOf(commands.length)]
     const deadline = Math.max(
@@ -129,18 +131,18 @@ export class LocalEvaluator {
             .executeMany(commandsToSend, { deadline })
             .catch((error: unknown) => commandsToSend.map(() => ({ error })))
     reservation.close()
-    const settledAttempts = toAttempts(results.slice(0, commands.length))
+    const settledAttempts = toScriptAttempts(results.slice(0, commands.length))
     if (settledAttempts.some((result) => 'value' in result && result.value.outcome.type === 'conflict'))
       this.#locker.recordConflict(tasks[0])
     for (const [at, result] of settledAttempts.entries()) {
       if ('value' in result)
-        tasks[at]?.resolve({ ...result.value, wasLocked: releaseCommandOf !== undefined })
+        tasks[at]?.resolve({ ...result.value, wereKeysLocked: releaseCommandOf !== undefined })
       else tasks[at]?.reject(result.error)
     }
     return settledAttempts
   }
 
-  async #evaluate(tasks: RoundTasks, reservation: Reservation): Promise<CommitPlan> {
+  async #evaluate(tasks: TasksCommittedTogether, reservation: Reservation): Promise<CommitPlan> {
     const { node, auth } = this.#dependencies
     const [{ permit }] = tasks
     const { token } = await auth.reauthorizeAfterBarrier(permit)
@@ -169,7 +171,7 @@ export class LocalEvaluator {
       : { type: 'committed', revision: 0 }
     return {
       commands: [],
-      toAttempts: () => evaluatedScripts.map(({ response }) => ({ value: { outcome, response } })),
+      toScriptAttempts: () => evaluatedScripts.map(({ response }) => ({ value: { outcome, response } })),
     }
   }
 }
@@ -182,7 +184,7 @@ function throwIfAbortedOrTimedOut({ permit }: ScriptTask, now: number): void {
 function planCommitAsWriteSets(evaluatedScripts: readonly EvaluatedScript[]): CommitPlan {
   return {
     commands: evaluatedScripts.map(({ writeSet }) => writeSet),
-    toAttempts: (results) =>
+    toScriptAttempts: (results) =>
       results.map((result, at) =>
         'error' in result
           ? result

@@ -13,7 +13,7 @@ export type ScriptRequest = {
   /** The most bytes of values that the script may read, and the most bytes of its reply. */
   readonly maxBytes: number
   /** The node that received the script has reserved memory for a reply of this many bytes. */
-  readonly replyBytes: number
+  readonly reservedReplyBytes: number
 }
 
 /** The result of evaluating a script. Only a script whose response has the type `reply` writes anything. */
@@ -45,14 +45,14 @@ export function encodeRequest(
   request: ScriptRequest,
   unlockedKeys: readonly Uint8Array[],
 ): Uint8Array {
-  const { code, valueCount, watchedRevisions, isReadOnly, maxBytes, replyBytes } = request
+  const { code, valueCount, watchedRevisions, isReadOnly, maxBytes, reservedReplyBytes } = request
   const header = JSON.stringify([
     language,
     valueCount,
     watchedRevisions,
     isReadOnly,
     maxBytes,
-    replyBytes,
+    reservedReplyBytes,
     unlockedKeys.map(toLatin1),
   ])
   const headerBytes = Buffer.byteLength(header)
@@ -79,7 +79,7 @@ export function decodeRequest(
     watchedRevisions,
     isReadOnly,
     maxBytes,
-    replyBytes,
+    reservedReplyBytes,
     unlockedKeyStrings,
   ] = JSON.parse(bytes.toString('utf8', 5, headerEnd))
   if (requestLanguage !== language) return undefined
@@ -89,7 +89,7 @@ export function decodeRequest(
     watchedRevisions,
     isReadOnly,
     maxBytes,
-    replyBytes,
+    reservedReplyBytes: reservedReplyBytes,
     unlockedKeys: unlockedKeyStrings.map(fromLatin1),
   }
 }

@@ -15,7 +15,7 @@ import type { AuthorizationMode, Call, Permit } from '../permit.ts'
 import { errorForRefusal, requireTrivetError } from '../refusals.ts'
 import type { ScriptDependencies } from './dependencies.ts'
 import { jobOf, type ScriptAttempt, type ScriptTask } from './evaluation.ts'
-import type { LockClaim } from './key-locker.ts'
+import type { KeyLockTerms } from './key-locker.ts'
 import { fromLatin1, KeyView, toLatin1, tooManyKeysError } from './key-view.ts'
 import { evaluateAsLeader } from './leader-evaluator.ts'
 import { contentionError, LocalEvaluator, minCommitTimeoutMs } from './local-evaluator.ts'
@@ -39,7 +39,7 @@ const leaderRetryDelayMs = 1000
  */
 const maxReplyBytesInLog = 4 * 1024 * 1024
 
-const initialLockClaim: LockClaim = { holdMs: lockDurations.firstMs, isExclusive: false }
+const initialLockTerms: KeyLockTerms = { holdMs: lockDurations.firstMs, isExclusive: false }
 const readOnlyScript = { code: new Uint8Array(), isReadOnly: true }
 const noListings = new Map<string, readonly string[]>()
 
@@ -55,7 +55,7 @@ export class Scripts {
   readonly close: () => void
   readonly #dependencies: ScriptDependencies
   readonly #localEvaluator: LocalEvaluator
-  #lastDeclineByLeader: { readonly leader: string | undefined; readonly until: number } | undefined
+  #lastDeclineByLeader: { readonly leader: string | undefined; readonly retryAt: number } | undefined
 
   constructor(dependencies: ScriptDependencies) {
     this.#dependencies = dependencies
@@ -106,7 +106,7 @@ export class Scripts {
       keysByPrefix: noListings,
       now: node.time,
       limits,
-      freeBytes: Number.POSITIVE_INFINITY,
+      bytesLeftForOutput: Number.POSITIVE_INFINITY,
     }
     return new KeyView(batch, jobOf(permit, readOnlyScript), { isPlainRead: true })
   }
@@ -115,18 +115,20 @@ export class Scripts {
   async run(caller: ScriptCaller, script: Script): Promise<ScriptResult> {
     const { clock } = this.#dependencies
     let task = await this.#prepareTask(caller, script)
-    let lockClaim = initialLockClaim
+    let lockTerms = initialLockTerms
     let hadConflict = false
     let prefersLocalEvaluation = task.request.isReadOnly
     const memoryDeadline = clock.monotonic() + caller.memoryTimeoutMs
     for (;;) {
       const startedAt = clock.monotonic()
       const evaluatesLocally =
-        prefersLocalEvaluation || !this.#canLeaderEvaluate || task.request.replyBytes > maxReplyBytesInLog
-      const { outcome, response, wasLocked } = await caller.reservation.keepReservedDuring(
+        prefersLocalEvaluation ||
+        !this.#canLeaderEvaluate ||
+        task.request.reservedReplyBytes > maxReplyBytesInLog
+      const { outcome, response, wereKeysLocked } = await caller.reservation.keepReservedDuring(
         evaluatesLocally
-          ? this.#localEvaluator.attempt({ ...task, lockClaim }, { hadConflict })
-          : this.#attemptAtLeader(task, lockClaim),
+          ? this.#localEvaluator.attempt({ ...task, lockTerms }, { hadConflict })
+          : this.#attemptAtLeader(task, lockTerms),
       )
       if (outcome.type === 'refused') throw errorForRefusal(outcome, task.permit)
       if (
@@ -151,12 +153,12 @@ export class Scripts {
         // The reply is large, so the next attempt runs on this node. The leader would have to send the reply
         // through the log. But if earlier conflicts have already made the script's key lock longer, the keys
         // are contended, and the script stays with the leader.
-        prefersLocalEvaluation = lockClaim === initialLockClaim
+        prefersLocalEvaluation = lockTerms === initialLockTerms
       } else if (outcome.type === 'conflict') {
         prefersLocalEvaluation = false
         task = withConflictingKeyFirst(task, outcome.key)
         hadConflict = true
-        if (wasLocked) lockClaim = escalateLockClaim(lockClaim, task, outcome.key)
+        if (wereKeysLocked) lockTerms = escalateLockTerms(lockTerms, task, outcome.key)
       }
       caller.signal?.throwIfAborted()
       if (clock.monotonic() >= task.permit.deadline) throw contentionError()
@@ -202,11 +204,18 @@ export class Scripts {
     if (writtenKeyCount > 0) auth.tokenLoad.countWrites(permit, requestCount * writtenKeyCount, code.length)
     // Allow a reply as large as the script itself without a new reservation, because the caller has already
     // reserved that much memory for the script.
-    const replyBytes = Math.min(maxReplyBytesInLog, Math.max(maxUnreservedBytes, code.length))
+    const reservedReplyBytes = Math.min(maxReplyBytesInLog, Math.max(maxUnreservedBytes, code.length))
     return {
       permit,
       keys,
-      request: { code, valueCount, watchedRevisions, isReadOnly: cannotWrite, maxBytes, replyBytes },
+      request: {
+        code,
+        valueCount,
+        watchedRevisions,
+        isReadOnly: cannotWrite,
+        maxBytes,
+        reservedReplyBytes: reservedReplyBytes,
+      },
     }
   }
 
@@ -226,13 +235,15 @@ export class Scripts {
     const lastDecline = this.#lastDeclineByLeader
     if (!supports(node.commandVersion, 'scripts')) return false
     return (
-      lastDecline === undefined || lastDecline.leader !== node.leader || clock.monotonic() > lastDecline.until
+      lastDecline === undefined ||
+      lastDecline.leader !== node.leader ||
+      clock.monotonic() > lastDecline.retryAt
     )
   }
 
   async #attemptAtLeader(
     { permit, keys, request }: ScriptTask,
-    { holdMs, isExclusive }: LockClaim,
+    { holdMs, isExclusive }: KeyLockTerms,
   ): Promise<ScriptAttempt> {
     const { node, interpreter, clock } = this.#dependencies
     const { tokenHash: token, store, deadline, trace } = permit
@@ -252,9 +263,9 @@ export class Scripts {
       { deadline: Math.max(deadline, clock.monotonic() + minCommitTimeoutMs), trace },
     )
     if (outcome.type === 'done')
-      this.#lastDeclineByLeader = { leader: node.leader, until: clock.monotonic() + leaderRetryDelayMs }
+      this.#lastDeclineByLeader = { leader: node.leader, retryAt: clock.monotonic() + leaderRetryDelayMs }
     const reply = outcome.type === 'committed' ? outcome.reply : undefined
-    return { outcome, response: reply && decodeResponse(reply), wasLocked: true }
+    return { outcome, response: reply && decodeResponse(reply), wereKeysLocked: true }
   }
 
   async #reserveReply(caller: ScriptCaller, task: ScriptTask, bytes: number): Promise<ScriptTask> {
@@ -265,10 +276,13 @@ export class Scripts {
     const startedAt = clock.monotonic()
     // Reserve a quarter more than this reply needed. The script runs again, and its next reply may be a
     // little larger.
-    const replyBytes = Math.ceil(1.25 * bytes)
+    const reservedReplyBytes = Math.ceil(1.25 * bytes)
     reservation.forceResize(0)
-    await reservation.resize(replyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
-    return this.#extendDeadline({ ...task, request: { ...task.request, replyBytes } }, startedAt)
+    await reservation.resize(reservedReplyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
+    return this.#extendDeadline(
+      { ...task, request: { ...task.request, reservedReplyBytes: reservedReplyBytes } },
+      startedAt,
+    )
   }
 
   /** Extends the task's deadline by the time that the task has waited for memory. */
@@ -321,18 +335,18 @@ async function distinctKeys(
  * The lock grows only if the token may write all of the script's keys. Otherwise a token that may only read a
  * key could delay the writers of that key for long.
  */
-function escalateLockClaim(
-  lockClaim: LockClaim,
+function escalateLockTerms(
+  lockTerms: KeyLockTerms,
   { permit, keys }: ScriptTask,
   key: Uint8Array | undefined,
-): LockClaim {
-  if (!keys.every((taskKey) => permit.hasGrant('read-write', taskKey))) return initialLockClaim
+): KeyLockTerms {
+  if (!keys.every((taskKey) => permit.hasGrant('read-write', taskKey))) return initialLockTerms
   const needsStoreLock =
-    lockClaim.isExclusive ||
+    lockTerms.isExclusive ||
     key === undefined ||
-    (keys.length > maxLockedKeys && lockClaim !== initialLockClaim)
+    (keys.length > maxLockedKeys && lockTerms !== initialLockTerms)
   return {
-    holdMs: Math.min(lockDurations.maxMs, lockDurations.factor * lockClaim.holdMs),
+    holdMs: Math.min(lockDurations.maxMs, lockDurations.factor * lockTerms.holdMs),
     isExclusive: needsStoreLock && permit.hasGrant('read-write', new Uint8Array()),
   }
 }

@@ -97,7 +97,7 @@ export type ScriptBatch = {
   readonly now: number
   readonly limits: { readonly keyBytes: number; readonly valueBytes: number }
   /** The memory that is left for writes and replies, in bytes. `runJob` lowers this number. */
-  freeBytes: number
+  bytesLeftForOutput: number
 }
 
 /** One script as the interpreter gets it: its code, and the token and store that it runs with. */
@@ -114,7 +114,7 @@ export type ScriptJob = {
    * Identifies the client for fair scheduling: usually the hash of its secret (see `resourceConsumerKeyOf`). The scripts
    * of one consumer wait in one queue.
    */
-  readonly consumer: string
+  readonly resourceConsumerKey: string
   readonly principal: Principal
   readonly store: string
   readonly isReadOnly: boolean
@@ -140,7 +140,7 @@ export type KeyState = {
  * Writes that share one revision: the new state of each key, by the key as a string (`toLatin1`). The state
  * undefined means that the key is deleted.
  */
-export type StepWrites = ReadonlyMap<string, (KeyState & { readonly value: Uint8Array }) | undefined>
+export type WritesOfOneRevision = ReadonlyMap<string, (KeyState & { readonly value: Uint8Array }) | undefined>
 
 export type JobResult =
   | {
@@ -153,7 +153,7 @@ export type JobResult =
       readonly readKeys: ReadonlyMap<string, 'existence' | 'content'>
       /** The prefixes that the job has listed. */
       readonly listedPrefixes: readonly string[]
-      readonly writesByStep: readonly StepWrites[]
+      readonly writesByRevision: readonly WritesOfOneRevision[]
     }
   /**
    * The script has used data that was not loaded. It must run again after these `keys`, the `values` of these
@@ -161,10 +161,10 @@ export type JobResult =
    */
   | {
       readonly type: 'missing'
-      readonly keys: readonly string[]
-      readonly values: readonly string[]
-      readonly prefixes: readonly string[]
+      readonly keysToLoad: readonly string[]
+      readonly valueKeysToLoad: readonly string[]
+      readonly prefixesToList: readonly string[]
     }
-  /** The job needs at least `bytes` of memory for its writes and its reply. */
-  | { readonly type: 'out-of-memory'; readonly bytes: number }
+  /** The job needs at least `neededBytes` of memory for its writes and its reply. */
+  | { readonly type: 'out-of-memory'; readonly neededBytes: number }
   | { readonly type: 'too-many-keys' }

@@ -10,7 +10,7 @@ import type { Namespace } from '../../store/model/namespaces.ts'
 import type { StateReader } from '../../store/model/reads.ts'
 import { type Expectation, fingerprintOf, ListingDigest } from '../../store/model/scripts.ts'
 import { fromLatin1, keysWithPrefix, toLatin1, tooManyKeysError } from './key-view.ts'
-import type { KeyState, StepWrites } from './types.ts'
+import type { KeyState, WritesOfOneRevision } from './types.ts'
 
 type WorkingSetOptions = {
   readonly state: StateReader
@@ -22,8 +22,8 @@ type WorkingSetOptions = {
    * but will have expired when the scripts' writes are applied.
    */
   readonly expiryCutoff: number
-  /** The initial value of `WorkingSet.freeBytes`. */
-  readonly freeBytes: number
+  /** The initial value of `WorkingSet.bytesLeftForOutput`. */
+  readonly bytesLeftForOutput: number
 }
 
 /**
@@ -41,9 +41,9 @@ export class WorkingSet {
   readonly keyStates = new Map<string, KeyState | undefined>()
   readonly keysByPrefix = new Map<string, readonly string[]>()
   /** The reserved memory that is left for writes and replies, in bytes. */
-  freeBytes: number
+  bytesLeftForOutput: number
   /** The total size of the values that were loaded, in bytes. */
-  valueBytes = 0
+  loadedValueBytes = 0
   /** The total size of the writes and replies so far, in bytes. */
   writtenBytes = 0
   /**
@@ -57,7 +57,7 @@ export class WorkingSet {
 
   constructor(options: WorkingSetOptions) {
     this.#options = options
-    this.freeBytes = options.freeBytes
+    this.bytesLeftForOutput = options.bytesLeftForOutput
   }
 
   /**
@@ -101,8 +101,8 @@ export class WorkingSet {
         this.keyStates.set(keyString, isExpired ? undefined : keyStateOf(item))
       }
       this.loadCount += 1
-      this.valueBytes += loadedBytes
-      this.freeBytes += loadedBytes
+      this.loadedValueBytes += loadedBytes
+      this.bytesLeftForOutput += loadedBytes
       await this.#resizeReservation(0)
       return loadedBytes === wantedBytes
     }
@@ -118,8 +118,8 @@ export class WorkingSet {
       (keyString) => this.keyStates.get(keyString)?.value !== undefined,
     )
     for (const keyString of keyStrings) this.keyStates.set(keyString, undefined)
-    this.freeBytes = Math.max(0, this.freeBytes - this.valueBytes)
-    this.valueBytes = 0
+    this.bytesLeftForOutput = Math.max(0, this.bytesLeftForOutput - this.loadedValueBytes)
+    this.loadedValueBytes = 0
     this.loadCount = 0
     return this.load(new Set([...keysNeedingValues, ...keysWithValues]), keyStrings, maxBytes)
   }
@@ -158,14 +158,14 @@ export class WorkingSet {
     this.keysByPrefix.set(prefix, keyStrings)
   }
 
-  /** Reserves more memory for writes and replies, and raises `freeBytes` to the given size. */
-  async growFreeBytes(freeBytes: number): Promise<void> {
-    await this.#resizeReservation(copiesPerWrittenByte * (freeBytes - this.freeBytes))
-    this.freeBytes = freeBytes
+  /** Reserves more memory for writes and replies, and raises `bytesLeftForOutput` to the given size. */
+  async reserveForOutput(bytesLeftForOutput: number): Promise<void> {
+    await this.#resizeReservation(copiesPerWrittenByte * (bytesLeftForOutput - this.bytesLeftForOutput))
+    this.bytesLeftForOutput = bytesLeftForOutput
   }
 
   /** Adds the writes of a script to the working set, so that later scripts see them. */
-  addWrites(steps: readonly StepWrites[], replyBytes: number): void {
+  addWrites(steps: readonly WritesOfOneRevision[], replyBytes: number): void {
     let addedBytes = replyBytes
     for (const step of steps) {
       for (const [keyString, writtenState] of step) {
@@ -174,7 +174,7 @@ export class WorkingSet {
       }
     }
     this.writtenBytes += addedBytes
-    this.freeBytes = Math.max(0, this.freeBytes - addedBytes)
+    this.bytesLeftForOutput = Math.max(0, this.bytesLeftForOutput - addedBytes)
   }
 
   /**
@@ -204,7 +204,9 @@ export class WorkingSet {
   #resizeReservation(extraBytes: number): Promise<void> {
     const { reservation, memoryWaitOptions } = this.#options
     const usedBytes =
-      this.#keyBytes + this.valueBytes + copiesPerWrittenByte * (this.writtenBytes + this.freeBytes)
+      this.#keyBytes +
+      this.loadedValueBytes +
+      copiesPerWrittenByte * (this.writtenBytes + this.bytesLeftForOutput)
     return reservation.resize(usedBytes + extraBytes, memoryWaitOptions())
   }
 }

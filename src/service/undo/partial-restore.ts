@@ -16,11 +16,11 @@ import type { Permit } from '../permit.ts'
 import { invalid, requireTrivetError, withOperationPosition } from '../refusals.ts'
 import {
   compareKeys,
-  executeSteps,
-  planRewriteStep,
-  simulateSteps,
+  executeRewrites,
+  type KeyWithWantedContent,
+  planKeyRewrite,
+  simulateRewrites,
   type UndoContext,
-  type WantedKey,
 } from './rewriter.ts'
 
 export type RestoreRequest = {
@@ -75,31 +75,39 @@ export async function restoreKeys(
       throw withOperationPosition(requireTrivetError(error), at, 'keys')
     }
   })
-  const steps = (await compareKeys(context, permit, wantedKeys, { includeExpired, reservation }))
+  const rewritePlans = (await compareKeys(context, permit, wantedKeys, { includeExpired, reservation }))
     .filter(({ hasWantedContent }) => !hasWantedContent)
     .map((comparedKey) =>
-      planRewriteStep(
+      planKeyRewrite(
         permit,
         comparedKey,
         ifAbsent && comparedKey.currentItem !== undefined ? 'exists' : undefined,
       ),
     )
-  const unchangedCount = wantedKeys.length - steps.length
+  const unchangedCount = wantedKeys.length - rewritePlans.length
   if (request.dryRun === true) {
-    const { keys, growth } = await simulateSteps(context, permit, steps, parseCursor(request.cursor))
+    const { keys, growth } = await simulateRewrites(
+      context,
+      permit,
+      rewritePlans,
+      parseCursor(request.cursor),
+    )
     return {
       keys,
       unchanged: unchangedCount,
       ...(growth !== noGrowth && { cursor: `${growth.keys}.${growth.bytes}` }),
     }
   }
-  if (request.continued !== true && steps.some(({ write }) => write !== undefined))
+  if (request.continued !== true && rewritePlans.some(({ write }) => write !== undefined))
     await audit.record(permit, {
       action: 'partial-restore',
       prefix,
       details: { from, backupRevision, ifAbsent },
     })
-  return { keys: await executeSteps(context, permit, steps, reservation), unchanged: unchangedCount }
+  return {
+    keys: await executeRewrites(context, permit, rewritePlans, reservation),
+    unchanged: unchangedCount,
+  }
 }
 
 function parseCursor(cursor: string | undefined): Growth {
@@ -111,7 +119,7 @@ function parseCursor(cursor: string | undefined): Growth {
   })
 }
 
-function parseKey(rawKey: unknown, dialect: InputDialect): WantedKey {
+function parseKey(rawKey: unknown, dialect: InputDialect): KeyWithWantedContent {
   if (!isObject(rawKey)) throw invalid(undefined, 'Each of keys must be an object')
   const input = new InputReader(rawKey, dialect)
   input.allowOnly(allowedKeyFields)

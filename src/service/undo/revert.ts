@@ -17,12 +17,12 @@ import { invalid } from '../refusals.ts'
 import {
   type ComparedKey,
   compareKeys,
-  executeSteps,
+  executeRewrites,
   isLockKey,
   type KeyContent,
-  planRewriteStep,
-  type RewriteStep,
-  simulateSteps,
+  type KeyRewritePlan,
+  planKeyRewrite,
+  simulateRewrites,
   type UndoContext,
 } from './rewriter.ts'
 
@@ -48,16 +48,16 @@ export type RevertRequest = {
 
 type CursorPosition = {
   /** The revision that the keys are reverted to. */
-  readonly to: number
-  readonly asOf: number
-  readonly isAudited: boolean
+  readonly targetRevision: number
+  readonly plannedAtRevision: number
+  readonly hasAuditEntry: boolean
   /** The last key of the previous page. */
-  readonly after: Uint8Array
+  readonly afterKey: Uint8Array
   /**
    * How many keys and bytes the earlier pages of a dry run would have added to the store. It is tracked only
    * for a store with a quota.
    */
-  readonly growth: Growth
+  readonly dryRunGrowth: Growth
 }
 
 /**
@@ -87,18 +87,21 @@ export async function revertPage(
     permit,
     {
       ...(request.key === undefined ? { prefix: keyOrPrefix } : { key: keyOrPrefix }),
-      from: cursorPosition === undefined ? parsePoint('to', request.to) : { revision: cursorPosition.to },
+      from:
+        cursorPosition === undefined
+          ? parsePoint('to', request.to)
+          : { revision: cursorPosition.targetRevision },
       fromField: 'to',
       by,
       includeMinted,
-      after: cursorPosition?.after,
+      after: cursorPosition?.afterKey,
       limit: operationLimits.operations,
       values: true,
     },
     { reservation },
   )
   const to = page.from
-  const asOf = cursorPosition?.asOf ?? request.asOf ?? Math.max(to, revisionBeforeRead)
+  const asOf = cursorPosition?.plannedAtRevision ?? request.asOf ?? Math.max(to, revisionBeforeRead)
   if (asOf < to || asOf > page.revision)
     throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
   const wantedKeys = page.keys.map((historyRow) => ({
@@ -111,11 +114,11 @@ export async function revertPage(
     historyRow,
   }))
   const comparedKeys = await compareKeys(context, permit, wantedKeys, { includeExpired, reservation })
-  const steps = comparedKeys.flatMap(
-    (comparedKey) => planRevertStep(permit, comparedKey, { asOf, dryRun }) ?? [],
+  const rewritePlans = comparedKeys.flatMap(
+    (comparedKey) => planKeyRevert(permit, comparedKey, { asOf, dryRun }) ?? [],
   )
-  let isAudited = cursorPosition?.isAudited === true
-  if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
+  let hasAuditEntry = cursorPosition?.hasAuditEntry === true
+  if (!dryRun && !hasAuditEntry && rewritePlans.some(({ write }) => write !== undefined))
     await context.audit.record(permit, {
       action: 'revert',
       prefix: keyOrPrefix,
@@ -123,17 +126,23 @@ export async function revertPage(
     })
   // A whole revert gets only one audit entry, and the cursor remembers that it exists. A page that reports
   // reverted keys but writes nothing is a retry. Its first attempt has made the entry, so that counts too.
-  isAudited ||= steps.some(({ reportedAction }) => reportedAction.action !== 'skip')
+  hasAuditEntry ||= rewritePlans.some(({ reportedAction }) => reportedAction.action !== 'skip')
   const { keys, growth } = dryRun
-    ? await simulateSteps(context, permit, steps, cursorPosition?.growth ?? noGrowth)
-    : { keys: await executeSteps(context, permit, steps, reservation), growth: noGrowth }
+    ? await simulateRewrites(context, permit, rewritePlans, cursorPosition?.dryRunGrowth ?? noGrowth)
+    : { keys: await executeRewrites(context, permit, rewritePlans, reservation), growth: noGrowth }
   return {
     to,
     asOf,
     keys,
-    unchanged: wantedKeys.length - steps.length,
+    unchanged: wantedKeys.length - rewritePlans.length,
     ...(page.next && {
-      cursor: encodeCursor(permit, request, { to, asOf, isAudited, after: page.next, growth }),
+      cursor: encodeCursor(permit, request, {
+        targetRevision: to,
+        plannedAtRevision: asOf,
+        hasAuditEntry: hasAuditEntry,
+        afterKey: page.next,
+        dryRunGrowth: growth,
+      }),
     }),
   }
 }
@@ -143,11 +152,11 @@ function contentOf({ before }: ChangedKeyRow): KeyContent | undefined {
 }
 
 /** Decides how to revert one key. Returns undefined if the key needs no change. */
-function planRevertStep(
+function planKeyRevert(
   permit: Permit,
   comparedKey: ComparedKey & { readonly historyRow: ChangedKeyRow },
   { asOf, dryRun }: { readonly asOf: number; readonly dryRun: boolean },
-): RewriteStep | undefined {
+): KeyRewritePlan | undefined {
   const { historyRow, currentItem } = comparedKey
   const { before, last } = historyRow
   const isPurged = before !== undefined && comparedKey.content === undefined
@@ -182,10 +191,12 @@ function planRevertStep(
   // The key has changed between the read of its history and the read of its value. Skip it as `changed`. The
   // report names no author, because the history that was read does not have this change yet.
   if (reason === undefined && currentItem?.revision !== historyRow.current?.revision)
-    return planRewriteStep(permit, keyToRewrite, 'changed')
+    return planKeyRewrite(permit, keyToRewrite, 'changed')
   if (last.revision > asOf || historyRow.changedByOthers === true) reason ??= 'changed'
-  const step = planRewriteStep(permit, keyToRewrite, reason)
-  return last.by === undefined ? step : { ...step, reportedAction: { ...step.reportedAction, by: last.by } }
+  const rewritePlan = planKeyRewrite(permit, keyToRewrite, reason)
+  return last.by === undefined
+    ? rewritePlan
+    : { ...rewritePlan, reportedAction: { ...rewritePlan.reportedAction, by: last.by } }
 }
 
 /**
@@ -196,13 +207,15 @@ function planRevertStep(
 function encodeCursor(permit: Permit, request: RevertRequest, cursorPosition: CursorPosition): string {
   const { key, prefix, to, by, asOf, includeExpired = false, dryRun = false } = request
   const positionText = [
-    cursorPosition.to,
-    cursorPosition.asOf,
-    Number(cursorPosition.isAudited),
-    asBuffer(cursorPosition.after).toString('base64url'),
+    cursorPosition.targetRevision,
+    cursorPosition.plannedAtRevision,
+    Number(cursorPosition.hasAuditEntry),
+    asBuffer(cursorPosition.afterKey).toString('base64url'),
     // Nodes of an earlier version do not accept a cursor with the growth of a dry run. So the growth is
     // included only if there is any.
-    ...(cursorPosition.growth === noGrowth ? [] : [cursorPosition.growth.keys, cursorPosition.growth.bytes]),
+    ...(cursorPosition.dryRunGrowth === noGrowth
+      ? []
+      : [cursorPosition.dryRunGrowth.keys, cursorPosition.dryRunGrowth.bytes]),
   ].join('.')
   const author = request.includeMinted === true ? [by] : by
   const hashedFields = JSON.stringify([
@@ -220,15 +233,15 @@ function encodeCursor(permit: Permit, request: RevertRequest, cursorPosition: Cu
 }
 
 function decodeCursor(permit: Permit, request: RevertRequest, cursor: string): CursorPosition {
-  const [, to, asOf, isAudited, after, keys, bytes] =
+  const [, to, asOf, hasAuditEntry, after, keys, bytes] =
     /^(\d{1,15})\.(\d{1,15})\.([01])\.([\w-]*)\.(?:(-?\d{1,15})\.(-?\d{1,15})\.)?/.exec(cursor) ?? []
   if (after !== undefined) {
     const cursorPosition = {
-      to: Number(to),
-      asOf: Number(asOf),
-      isAudited: isAudited === '1',
-      after: Buffer.from(after, 'base64url'),
-      growth: keys === undefined ? noGrowth : { keys: Number(keys), bytes: Number(bytes) },
+      targetRevision: Number(to),
+      plannedAtRevision: Number(asOf),
+      hasAuditEntry: hasAuditEntry === '1',
+      afterKey: Buffer.from(after, 'base64url'),
+      dryRunGrowth: keys === undefined ? noGrowth : { keys: Number(keys), bytes: Number(bytes) },
     }
     if (encodeCursor(permit, request, cursorPosition) === cursor) return cursorPosition
   }

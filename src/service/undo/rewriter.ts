@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, type Growth, growthOf } from '../../protocol/quota.ts'
-import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
+import { type KeyAction, lockKeyMarker, type SkipReason } from '../../protocol/undo.ts'
 import { asBuffer, sameBytes } from '../../runtime/bytes.ts'
 import type { Condition, FixedExpiry, Ttl } from '../../store/model/commands.ts'
 import { type Item, type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
@@ -19,7 +19,7 @@ import type { PermittedWrite, WriteReply, Writes } from '../writes.ts'
 
 export type KeyContent = Pick<Item, 'value' | 'contentType' | 'expires'>
 
-export type WantedKey = {
+export type KeyWithWantedContent = {
   readonly key: Uint8Array
   /** The content that the key should get; undefined if the key should be deleted. */
   readonly content: KeyContent | undefined
@@ -47,9 +47,9 @@ export type ComparedKey = {
 /**
  * The plan for one key: the action to report to the client, and the write that performs the action, if any.
  */
-export type RewriteStep = {
+export type KeyRewritePlan = {
   readonly reportedAction: KeyAction
-  readonly write?: PermittedWrite & WantedKey & { readonly growth: Growth }
+  readonly write?: PermittedWrite & KeyWithWantedContent & { readonly growth: Growth }
 }
 
 type CompareOptions = {
@@ -69,7 +69,7 @@ export type UndoContext = ServiceContext & {
  * equal, so a current value is read only if its size matches. The memory reservation therefore grows by at
  * most the total size of the values to restore.
  */
-export async function compareKeys<Key extends WantedKey>(
+export async function compareKeys<Key extends KeyWithWantedContent>(
   { reads, node }: UndoContext,
   permit: Permit,
   wantedKeys: readonly Key[],
@@ -121,29 +121,29 @@ export async function compareKeys<Key extends WantedKey>(
 }
 
 /**
- * Returns the result that `executeSteps` would have, without writing. `earlierGrowth` is the number of keys
+ * Returns the result that `executeRewrites` would have, without writing. `earlierGrowth` is the number of keys
  * and bytes that the earlier pages of the dry run would have added to the store.
  */
-export async function simulateSteps(
+export async function simulateRewrites(
   { node }: UndoContext,
   permit: Permit,
-  steps: readonly RewriteStep[],
+  rewritePlans: readonly KeyRewritePlan[],
   earlierGrowth: Growth,
 ): Promise<{ keys: KeyAction[]; growth: Growth }> {
   const { maxKeys, maxBytes } = node.state.store(permit.namespace) ?? {}
   if ((maxKeys ?? maxBytes) === undefined)
-    return { keys: steps.map(({ reportedAction }) => reportedAction), growth: earlierGrowth }
+    return { keys: rewritePlans.map(({ reportedAction }) => reportedAction), growth: earlierGrowth }
   await node.clearExpired(permit)
   const store = node.state.store(permit.namespace)
   if (store === undefined) throw noSuchStore(permit.store)
   let addedUsage = earlierGrowth
-  const refusedWrites = new Set<RewriteStep['write']>()
-  for (const write of writesOf(steps)) {
+  const refusedWrites = new Set<KeyRewritePlan['write']>()
+  for (const write of writesOf(rewritePlans)) {
     if (exceededQuota(store, addedUsage, write.growth) === undefined)
       addedUsage = addGrowth(addedUsage, write.growth)
     else refusedWrites.add(write)
   }
-  const keys = steps.map(
+  const keys = rewritePlans.map(
     ({ reportedAction, write }): KeyAction =>
       refusedWrites.has(write)
         ? { key: reportedAction.key, action: 'skip', reason: 'quota-exceeded' }
@@ -156,14 +156,14 @@ export async function simulateSteps(
  * Executes the planned writes, and returns what happened to each key. If some writes succeed and others fail
  * with an error, it rejects with `outcome-unknown`. Repeating the request is safe.
  */
-export async function executeSteps(
+export async function executeRewrites(
   context: UndoContext,
   permit: Permit,
-  steps: readonly RewriteStep[],
+  rewritePlans: readonly KeyRewritePlan[],
   reservation: Reservation,
 ): Promise<KeyAction[]> {
   permit.signal?.throwIfAborted()
-  const writes = writesOf(steps)
+  const writes = writesOf(rewritePlans)
   // Wait for the writes even if the client disconnects (no abort signal). Their values stay in memory until
   // they are applied, so that memory must stay reserved.
   const waitOptions = { deadline: permit.deadline, trace: permit.trace }
@@ -179,7 +179,7 @@ export async function executeSteps(
   const refusedWrites = writes.filter((write) => outcomesByWrite.get(write) === 'changed')
   for (const write of await keysAlreadyRestored(context, permit, refusedWrites, reservation))
     outcomesByWrite.set(write, 'written')
-  return steps.map(({ reportedAction, write }) => {
+  return rewritePlans.map(({ reportedAction, write }) => {
     const outcome = write === undefined ? 'written' : outcomesByWrite.get(write)
     assert(typeof outcome === 'string', 'every write has an outcome')
     return outcome === 'written'
@@ -188,7 +188,7 @@ export async function executeSteps(
   })
 }
 
-async function keysAlreadyRestored<Key extends WantedKey>(
+async function keysAlreadyRestored<Key extends KeyWithWantedContent>(
   context: UndoContext,
   permit: Permit,
   wantedKeys: readonly Key[],
@@ -208,16 +208,16 @@ async function keysAlreadyRestored<Key extends WantedKey>(
 }
 
 export function isLockKey(key: Uint8Array): boolean {
-  return asBuffer(key).includes(lockSegment)
+  return asBuffer(key).includes(lockKeyMarker)
 }
 
 /**
  * Returns the writes of the steps, with the deletes first. In a store with a quota, the deletes free the
  * space that the other writes may need.
  */
-function writesOf(steps: readonly RewriteStep[]): NonNullable<RewriteStep['write']>[] {
+function writesOf(rewritePlans: readonly KeyRewritePlan[]): NonNullable<KeyRewritePlan['write']>[] {
   const { delete: deletes = [], set: sets = [] } = Object.groupBy(
-    steps.flatMap(({ write }) => write ?? []),
+    rewritePlans.flatMap(({ write }) => write ?? []),
     ({ operation }) => operation.type,
   )
   return [...deletes, ...sets]
@@ -235,11 +235,11 @@ function partlyWrittenError(cause: TrivetError): TrivetError {
  * Plans the step for one key. If `reason` is set, the step skips the key. Otherwise the step writes the key,
  * on the condition that the key has not changed since the comparison.
  */
-export function planRewriteStep(
+export function planKeyRewrite(
   permit: Permit,
   compared: ComparedKey,
   reason = compared.skipReason,
-): RewriteStep {
+): KeyRewritePlan {
   const { key, content, currentItem, isExpired } = compared
   const keyText = asBuffer(key).toString()
   if (reason !== undefined) return { reportedAction: { key: keyText, action: 'skip', reason } }

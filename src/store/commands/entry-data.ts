@@ -84,7 +84,7 @@ export class EntryReader extends ByteReader {
    */
   nextBatch(): Omit<CommandBatch, 'commands'> | undefined {
     if (this.#batchesLeft === 0) {
-      this.finish()
+      this.requireEnd()
       return undefined
     }
     this.#batchesLeft -= 1

@@ -189,7 +189,7 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
       const tag = editReader.varint()
       switch (tag) {
         case 1:
-          comparator = editReader.slice().toString()
+          comparator = editReader.lengthPrefixedBytes().toString()
           break
         case 2:
           logNumber = editReader.varint()
@@ -206,7 +206,7 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
         // Tag 5 is a level's compaction pointer, which affects only performance.
         case 5:
           editReader.varint()
-          editReader.slice()
+          editReader.lengthPrefixedBytes()
           break
         case 6:
           tables.delete(`${editReader.varint()}/${editReader.varint()}`)
@@ -215,8 +215,8 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
           const level = editReader.varint()
           const number = editReader.varint()
           const bytes = editReader.varint()
-          const smallest = editReader.slice()
-          const largest = editReader.slice()
+          const smallest = editReader.lengthPrefixedBytes()
+          const largest = editReader.lengthPrefixedBytes()
           addedTables.set(`${level}/${number}`, { level, number, bytes, smallest, largest })
           break
         }

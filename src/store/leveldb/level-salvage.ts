@@ -130,8 +130,8 @@ async function readLogs(source: SalvageSource, logs: readonly string[]): Promise
       const formatError = catchFormatError(() => {
         for (const reader = levelReader(bytes.subarray(batchHeaderSize)); reader.remainingBytes > 0; ) {
           const isDeletion = reader.byte() === 0
-          const name = reader.slice().toString('latin1')
-          const value = isDeletion ? undefined : reader.slice()
+          const name = reader.lengthPrefixedBytes().toString('latin1')
+          const value = isDeletion ? undefined : reader.lengthPrefixedBytes()
           const olderVersion = newestVersions.get(name)
           if (olderVersion !== undefined) previousVersions.set(name, olderVersion)
           newestVersions.set(name, { name, sequence: sequence++, value })

@@ -93,7 +93,7 @@ export function readEntry(reader: ByteReader): Entry {
     case recordTags.noop:
       return { type: 'noop', index, term }
     case recordTags.commands:
-      return { type: 'commands', index, term, data: reader.slice() }
+      return { type: 'commands', index, term, data: reader.lengthPrefixedBytes() }
     case recordTags.configuration:
       return { type: 'configuration', index, term, configuration: readConfiguration(reader) }
     default:
@@ -104,7 +104,7 @@ export function readEntry(reader: ByteReader): Entry {
 function readConfiguration(reader: ByteReader): Configuration {
   let configuration: unknown
   try {
-    configuration = JSON.parse(reader.slice().toString())
+    configuration = JSON.parse(reader.lengthPrefixedBytes().toString())
   } catch (error) {
     throw error instanceof SyntaxError ? reader.malformedError('a configuration is not JSON') : error
   }
@@ -168,7 +168,7 @@ export function readBody(body: Buffer): BatchBody {
   if (body[0] === recordTags.hardState) {
     reader.byte()
     const term = reader.varint()
-    const votedFor = reader.slice().toString()
+    const votedFor = reader.lengthPrefixedBytes().toString()
     hardState = { term, votedFor: votedFor === '' ? undefined : votedFor }
   }
   const entries: Entry[] = []

@@ -169,7 +169,7 @@ test('the memory budget for responses refuses a reservation beyond its limit, an
   const reservation = answers.reservation('one')
   expect(reservation.tryResize(60)).toBe(true)
   expect(answers.reservation('other').tryResize(41)).toBe(false)
-  expect(answers.overloaded()).toMatchObject({ code: 'overloaded', limit: 100 })
+  expect(answers.overloadedError()).toMatchObject({ code: 'overloaded', limit: 100 })
   expect(answers.queueLevel.size).toBe(60)
   reservation.close()
   expect(answers.queueLevel.size).toBe(0)

@@ -65,7 +65,7 @@ const openers: Record<string, (as: Name, store?: string) => Store> = {
   embedded: (as, store = 'carts') =>
     new StoreHandle(
       store,
-      new NodeBackend(createService({ node, limits }), { tokenName: as, timeoutMs: 30_000 }),
+      new NodeBackend(createService({ node, limits }), { tokenName: as, callTimeoutMs: 30_000 }),
       new Scope(),
       0,
     ),

@@ -122,7 +122,7 @@ it(
     await cluster.start('n3')
     await delay(3000)
     expect(cluster.failure('n3')).toBeUndefined()
-    expect(cluster.node('n3').status?.aheadOf).toBeDefined()
+    expect(cluster.node('n3').status?.outdatedLeader).toBeDefined()
     expect(await readWithRetries(cluster, 'n3', 'fork', 3000)).toBeUndefined()
     expect(await valueAt(cluster, 'n3', 'paid')).toBe('v')
     await write(cluster, 'n1', 'fork')

@@ -39,9 +39,9 @@ function nextAt(replica: Replica, world: World, scenario: Scenario): Input | und
   // Pick the last pending action, because the snapshots come last in the list.
   const action = [...pendingActions(replica, world)].at(-1)
   if (action !== undefined) return action
-  const { role, commitIndex, lastIndex, transferring } = replica.status
+  const { role, commitIndex, lastIndex, isTransferringLeadership } = replica.status
   // A leadership transfer whose message was lost ends only by a timeout.
-  if (transferring) return timesOut
+  if (isTransferringLeadership) return timesOut
   if (role !== 'leader')
     return world.replicas.some(({ status }) => status.role === 'leader') ? undefined : timesOut
   const isNaming = recordsLogIds(replica.configuration) || scenario.actions.includes('upgrade')

@@ -13,12 +13,16 @@ const count = 6000
 
 async function append(commandMs: number) {
   const command = commandOf('APPEND', Buffer.from('key'), Buffer.from('v'))
-  const code = encodeScript(Array(count).fill(command), { version: 2, database: 0, luaScripts: new Map() })
+  const code = encodeScript(Array(count).fill(command), {
+    respVersion: 2,
+    database: 0,
+    luaScripts: new Map(),
+  })
   const who = {
     tokenHash: 'hash',
     tokenName: 'name',
     team: 'team',
-    consumer: 'hash',
+    resourceConsumerKey: 'hash',
     principal: { type: 'admin' },
   } as const
   const batch: ScriptBatch = {
@@ -27,7 +31,7 @@ async function append(commandMs: number) {
     keysByPrefix: new Map(),
     now: 0,
     limits: { keyBytes: 100, valueBytes: count },
-    freeBytes: Number.POSITIVE_INFINITY,
+    bytesLeftForOutput: Number.POSITIVE_INFINITY,
   }
   let now = 0
   let hasPaused = false

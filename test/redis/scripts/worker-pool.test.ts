@@ -13,7 +13,7 @@ it('a tenant with many tokens gets no more worker time than a tenant with one to
   // The test never yields to the event loop, so each job keeps its worker until it is killed.
   for (const tokenHash of ['a1', 'a2', 'a3', 'b1', 'c1'])
     void pool.run({
-      jobs: [{ tokenHash, team: tokenHash[0], consumer: tokenHash }],
+      jobs: [{ tokenHash, team: tokenHash[0], resourceConsumerKey: tokenHash }],
     } as unknown as ScriptBatch)
   vi.advanceTimersByTime(100)
   const wereRunning = ['a2', 'a1', 'a2', 'a3', 'b1', 'c1'].filter((token) => pool.kill(token))
@@ -24,7 +24,9 @@ it('a tenant with many tokens gets no more worker time than a tenant with one to
 it('the worker pool takes turns between the scripts of two users, even if one user submits scripts under many tokens', async () => {
   const pool = new WorkerPool(listeningLogger())
   for (const tokenHash of ['a1', 'a2', 'a3', 'b1'])
-    void pool.run({ jobs: [{ tokenHash, team: 'users', consumer: tokenHash[0] }] } as unknown as ScriptBatch)
+    void pool.run({
+      jobs: [{ tokenHash, team: 'users', resourceConsumerKey: tokenHash[0] }],
+    } as unknown as ScriptBatch)
   const wereRunning = ['a1', 'a2', 'a3', 'b1', 'a2'].filter((token) => pool.kill(token))
   await pool.close()
   expect(wereRunning).toEqual(['a1', 'b1', 'a2'])
@@ -37,7 +39,7 @@ it.each([
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const pool = new WorkerPool(listeningLogger())
-  const batch = { jobs: [{ tokenHash: 'a', team: 'a', consumer: 'a' }] } as unknown as ScriptBatch
+  const batch = { jobs: [{ tokenHash: 'a', team: 'a', resourceConsumerKey: 'a' }] } as unknown as ScriptBatch
   void pool.run(batch)
   const waiting = pool.run(batch)
   vi.advanceTimersByTime(waitMs)

@@ -12,7 +12,7 @@ import type {
 } from '../../../src/service/scripts/types.ts'
 
 export type Instruction =
-  /** `follow` reads the key, and increments the key that the value names. `step` calls `endStep`. */
+  /** `follow` reads the key, and increments the key that the value names. `step` calls `endClientRequest`. */
   | readonly ['get' | 'delete' | 'increment' | 'follow' | 'list' | 'step' | 'fail', key: string]
   | readonly ['set' | 'copy', key: string, valueOrTarget: string]
 
@@ -79,7 +79,7 @@ export function execute([name, text, other = '']: Instruction, view: KeyView): u
     case 'list':
       return view.keys(key).map(String)
     case 'step':
-      return view.endStep()
+      return view.endClientRequest()
     case 'fail':
       throw new Error('a defect of the interpreter')
   }

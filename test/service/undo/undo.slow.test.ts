@@ -13,7 +13,7 @@ import {
   type Store,
 } from '../../../src/sdk/index.ts'
 import { createService } from '../../../src/service/service.ts'
-import { compareKeys, executeSteps, planRewriteStep } from '../../../src/service/undo/rewriter.ts'
+import { compareKeys, executeRewrites, planKeyRewrite } from '../../../src/service/undo/rewriter.ts'
 import { encodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { hashOf } from '../../support/fake-node.ts'
@@ -157,10 +157,10 @@ describe('a revert', () => {
     await setAll('abc', 'later', bot)
     // This write simulates a delayed earlier attempt of the same revert.
     await store.set('d', 'good', { contentType: 'text/plain' })
-    const done = await executeSteps(
+    const done = await executeRewrites(
       context,
       permit,
-      compared.map((one) => planRewriteStep(permit, one)),
+      compared.map((one) => planKeyRewrite(permit, one)),
       reservation,
     )
     expect(done.map(({ reason }) => reason)).toEqual(['changed', 'changed', 'changed', undefined])

@@ -27,7 +27,7 @@ export function planCommitAsTransaction(
   }
   return {
     commands: [transaction],
-    toAttempts: (results) =>
+    toScriptAttempts: (results) =>
       results.flatMap((result) =>
         evaluatedScripts
           .slice(0, mergedCount)

@@ -47,7 +47,7 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'lets votes and acknowledgements leave before their save',
     'raft/outbox.ts',
-    'this.#promises.push(message)\n  }',
+    'this.#messagesAwaitingSave.push(message)\n  }',
     'this.#messages.push(message)\n  }',
   ),
   // ── log replication ────────────────────────────────────────────────────────────────────────────────────────────
@@ -60,14 +60,14 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'counts the leader before its own sync',
     'raft/leadership.ts',
-    'this.#progress.get(voter)?.matchIndex ?? this.#log.savedIndex',
-    'this.#progress.get(voter)?.matchIndex ?? this.#log.lastIndex',
+    'this.#progressByMember.get(voter)?.matchIndex ?? this.#log.savedIndex',
+    'this.#progressByMember.get(voter)?.matchIndex ?? this.#log.lastIndex',
   ),
   mutantOf(
     'acknowledges entries before their sync',
     'raft/outbox.ts',
-    "if (message.type !== 'appended' || !this.#mergeAcknowledgement(message)) this.#promises.push(message)",
-    "if (message.type === 'appended') this.#messages.push(message)\n    else this.#promises.push(message)",
+    "if (message.type !== 'appended' || !this.#mergeAcknowledgement(message))\n      this.#messagesAwaitingSave.push(message)",
+    "if (message.type === 'appended') this.#messages.push(message)\n    else this.#messagesAwaitingSave.push(message)",
   ),
   {
     name: 'commits what it has not matched with its leader',
