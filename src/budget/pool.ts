@@ -77,14 +77,15 @@ export class Pool {
     { readonly bytes: number; readonly at: number } | undefined
   >()
   /**
-   * The reservations that wait on this thread, by queue number. Each account (a hash bucket of tokens) has a
-   * queue, and `overdraftQueueNumber` is the queue for the overdraft. An empty queue is removed.
+   * The reservations that wait on this thread, by queue number. Each share bucket (a hash bucket of tokens)
+   * has a queue. So does the overdraft, the extra capacity for one reservation at a time. An empty queue is
+   * removed.
    */
   readonly #queues = new Map<number, Set<WaitingReservation>>()
   /**
    * The waiting reservations that are within their token's limit, and only need free space in the pool. Each
-   * token has at most one reservation here. The value is a sequence number (ticket) that orders the
-   * reservations of all threads.
+   * token has at most one reservation here. The value is an arrival number, which orders the reservations of
+   * all threads.
    */
   readonly #waitersForPoolSpace = new Map<WaitingReservation, number>()
   #overdraftHolder: Reservation | undefined
@@ -288,8 +289,8 @@ export class Pool {
 
   /**
    * Decides whether a token's oldest waiting reservation may compete for the pool's free space. It may if
-   * granting it would keep the token within its share. `account` is the hash bucket that the token belongs
-   * to.
+   * granting it would keep the token within its share. `shareBucket` is the hash bucket that the token
+   * belongs to.
    */
   #updateQueueForPoolSpace(shareBucket: number): void {
     const [firstWaiter] = this.#queues.get(shareBucket) ?? []

@@ -107,8 +107,8 @@ type ValueSizes = {
 }
 
 /**
- * Returns the size of the values that fit into `maxBytes`, whether all these values were read (`areAllLoaded`),
- * and whether other values do not fit (`exceedsMaxBytes`).
+ * Returns the size of the values that fit into `maxBytes`, whether all these values were read
+ * (`areAllLoaded`), and whether other values do not fit (`exceedsMaxBytes`).
  */
 function measureValues(items: ReadItems, maxBytes: number): ValueSizes {
   const sizes = { bytes: 0, areAllLoaded: true, exceedsMaxBytes: false }

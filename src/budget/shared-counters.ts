@@ -2,12 +2,16 @@
 // counters. So no lock is needed, and a thread that dies cannot block the others. The thread that replaces a
 // dead thread clears the dead thread's row.
 
-/** Tokens are hashed into this many buckets, called accounts. Tokens in the same account share one limit. */
+/**
+ * A share is the most that one token may reserve from a pool. Shared memory has a fixed size, so tokens are
+ * hashed into this many share buckets. Tokens in the same bucket count against one share.
+ */
 const shareBucketCount = 4096
 
 /**
- * Queues are identified by number. These two numbers are the queues for the pool's space and for its
- * overdraft. The lower numbers are the queues of the accounts.
+ * Queues are identified by number. Each share bucket has a queue with the bucket's number. These two further
+ * queues are for the pool's free space, and for its overdraft: the extra capacity that one reservation at a
+ * time may use.
  */
 export const poolSpaceQueueNumber = shareBucketCount
 export const overdraftQueueNumber = shareBucketCount + 1
@@ -18,8 +22,11 @@ const changeCounterIndex = 0
 const arrivalCounterIndex = 1
 const overdraftLockIndex = 2
 const firstThreadRowOffset = 3
-// Each thread's row of counters contains, in this order: the reserved amount of each account, the sum of
-// these amounts, the amount in the overdraft, and the ticket of the first waiter in each queue.
+// Each thread's row of counters has four parts, in this order. First comes the amount that the thread has
+// reserved for each share bucket (a hash bucket of tokens). Second is the sum of these amounts. Third is the
+// amount that the thread uses of the overdraft, the extra capacity that the pool lends to one reservation at
+// a time. Last, for each queue, comes the arrival number of the thread's first waiter. Arrival numbers tell
+// which thread's waiter came first.
 const totalReservedOffset = shareBucketCount
 const overdraftInUseOffset = shareBucketCount + 1
 const firstWaiterArrivalsOffset = shareBucketCount + 2
@@ -94,15 +101,17 @@ export class SharedCounters {
   }
 
   /**
-   * Returns the next ticket, a sequence number that orders waiters across threads. The value 0 is reserved
-   * for "no waiter". So tickets are odd numbers, which stay different from 0 when the counter wraps around.
+   * Returns the next arrival number, a sequence number that orders waiters across threads. The value 0 is
+   * reserved for "no waiter". So arrival numbers are odd, and stay different from 0 when the counter wraps
+   * around.
    */
   nextArrivalNumber(): number {
     return Atomics.add(this.#counters, arrivalCounterIndex, 2) | 1
   }
 
   /**
-   * Publishes the ticket of this thread's first waiter in a queue to the other threads. 0 means no waiter.
+   * Publishes the arrival number of this thread's first waiter in a queue to the other threads. 0 means no
+   * waiter.
    */
   publishFirstArrivalNumber(queueNumber: number, arrivalNumber = 0): void {
     if (
@@ -116,7 +125,8 @@ export class SharedCounters {
   }
 
   /**
-   * Whether any thread has a waiter in this queue. With `before`, only waiters with an earlier ticket count.
+   * Whether any thread has a waiter in this queue. With `before`, only waiters with an earlier arrival number
+   * count.
    */
   hasWaiter(queueNumber: number, before?: number): boolean {
     for (

@@ -33,9 +33,9 @@ export class Handover {
   }
 
   /**
-   * Begins a leadership transfer if the leader should give up leadership. `hasNoTransferTimedOut` is false if the
-   * previous transfer timed out at this tick. Returns `step-down` if the leader must give up leadership and
-   * no voter takes over.
+   * Begins a leadership transfer if the leader should give up leadership. `hasNoTransferTimedOut` is false if
+   * the previous transfer timed out at this tick. Returns `step-down` if the leader must give up leadership
+   * and no voter takes over.
    */
   tick(
     leadership: Leadership,

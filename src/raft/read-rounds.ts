@@ -6,8 +6,8 @@ export type PendingRead = {
   readonly requester: MemberId
   readonly id: number
   /**
-   * True if `requester` sent the request in the leader's term. For this read only, the request then counts as that
-   * member's heartbeat response.
+   * True if `requester` sent the request in the leader's term. For this read only, the request then counts as
+   * that member's heartbeat response.
    */
   readonly isRequesterInLeaderTerm?: boolean
 }

@@ -58,8 +58,9 @@ type BatchReply = {
 }
 
 /**
- * One operation of the batch. `operationOrError` is the parsed operation, or the error if the operation is malformed.
- * The client gets that error only if its token may access `target`. Otherwise it gets the authorization error.
+ * One operation of the batch. `operationOrError` is the parsed operation, or the error if the operation is
+ * malformed. The client gets that error only if its token may access `target`. Otherwise it gets the
+ * authorization error.
  */
 type BatchItem = {
   readonly position: number

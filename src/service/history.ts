@@ -53,8 +53,9 @@ export class History extends ServicePart {
 
   /**
    * Removes the earlier values of a key from the history. That may take several commands, and the method
-   * stops after half of the permit's remaining time. If values remain, the result has `next`, which the
-   * caller passes as `after` to continue. Repeating a purge is harmless.
+   * stops after half of the permit's remaining time. If values remain, the result has
+   * `resumeAfterRevision`, which the caller passes as `afterRevision` to continue. Repeating a purge is
+   * harmless.
    *
    * `owner` is set for a key of a Mattermost app. The permit then names no store.
    */

@@ -52,8 +52,8 @@ type WorkerTask = {
 }
 
 /**
- * One worker and its current task. `terminationTimer` terminates the worker at the deadline of the running job, or when
- * the worker has been idle for too long.
+ * One worker and its current task. `terminationTimer` terminates the worker at the deadline of the running
+ * job, or when the worker has been idle for too long.
  */
 type PooledWorker = {
   readonly worker: Worker

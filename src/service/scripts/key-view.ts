@@ -70,8 +70,9 @@ export class KeyView {
   readonly #readKeys = new Map<string, 'existence' | 'content'>()
   readonly #listedPrefixes: string[] = []
   /**
-   * The writes of the finished steps, one map for each revision that they will get (see `endClientRequest`). The next
-   * field, `#finishedWrites`, merges these maps into the latest write of each key.
+   * The writes of the finished client requests, one map for each revision that they will get (see
+   * `endClientRequest`). The next field, `#finishedWrites`, merges these maps into the latest write of each
+   * key.
    */
   readonly #writesByRevision: Map<string, WrittenEntry>[] = []
   readonly #finishedWrites = new Map<string, WrittenEntry>()
@@ -196,9 +197,9 @@ export class KeyView {
   }
 
   /**
-   * Ends a step: one client request within the script, such as a command or a `MULTI` block. Steps usually
-   * share a revision. But if a step writes a key that the current revision has already written, it starts a
-   * new revision, so that watchers see both writes. This method must not be called inside `atomically`.
+   * Ends one client request within the script, such as a command or a `MULTI` block. Requests usually share a
+   * revision. But if a request writes a key that the current revision has already written, it starts a new
+   * revision, so that watchers see both writes. This method must not be called inside `atomically`.
    */
   endClientRequest(): void {
     const currentWrites = this.#currentWrites

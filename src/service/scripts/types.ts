@@ -156,8 +156,8 @@ export type JobResult =
       readonly writesByRevision: readonly WritesOfOneRevision[]
     }
   /**
-   * The script has used data that was not loaded. It must run again after these `keys`, the `values` of these
-   * keys, and the key lists of these `prefixes` have been loaded.
+   * The script has used data that was not loaded. It must run again after the caller has loaded the keys
+   * `keysToLoad` and the values of `valueKeysToLoad`, and has listed the keys under `prefixesToList`.
    */
   | {
       readonly type: 'missing'

@@ -121,8 +121,8 @@ export async function compareKeys<Key extends KeyWithWantedContent>(
 }
 
 /**
- * Returns the result that `executeRewrites` would have, without writing. `earlierGrowth` is the number of keys
- * and bytes that the earlier pages of the dry run would have added to the store.
+ * Returns the result that `executeRewrites` would have, without writing. `earlierGrowth` is the number of
+ * keys and bytes that the earlier pages of the dry run would have added to the store.
  */
 export async function simulateRewrites(
   { node }: UndoContext,
