@@ -184,7 +184,7 @@ export class Pool {
       onGranted: leaveQueue,
     }
     this.#queues.set(queueNumber, waiters.add(waiter))
-    if (waiters.size === 1) this.#counters.publishFirstArrivalNumber(queueNumber, waiter.ticket)
+    if (waiters.size === 1) this.#counters.publishFirstArrivalNumber(queueNumber, waiter.arrivalNumber)
     if (queueNumber !== overdraftQueueNumber) this.#updateQueueForPoolSpace(queueNumber)
     this.#startStallTimer()
     void this.#grantWheneverCountersChange()

@@ -126,10 +126,10 @@ export function resultsMessageOf(results: readonly SettledResult<CommandResult>[
     const { outcome, revision, timing } = result.value
     const lastSharedFields = sharedResultFields.at(-1)
     if (lastSharedFields?.timing !== timing || lastSharedFields.revision !== revision)
-      sharedResultFields.push({ firstOutcomeIndex: firstOutcomeIndex, revision, timing })
+      sharedResultFields.push({ firstOutcomeIndex, revision, timing })
     return outcome
   })
-  return { outcomes, sharedResultFields: sharedResultFields }
+  return { outcomes, sharedResultFields }
 }
 
 export function resultsOf({ outcomes, sharedResultFields }: ResultsMessage): SettledResult<CommandResult>[] {
@@ -160,7 +160,7 @@ export function mapReadValues(
     )
     return { ...outcome, results }
   })
-  return { outcomes: replacedOutcomes, sharedResultFields: sharedResultFields }
+  return { outcomes: replacedOutcomes, sharedResultFields }
 }
 
 export function errorMessageOf(error: unknown): ErrorMessage {

@@ -228,7 +228,7 @@ export class ClientThreads {
     const logsRequests = logger.isLevelEnabled?.('debug') === true
     const thread = new ClientThread(
       this.#options,
-      { budgetMemory: this.#budgetMemory, threadIndex, threadCount, logsRequests: logsRequests },
+      { budgetMemory: this.#budgetMemory, threadIndex, threadCount, logsRequests },
       {
         gatherMetrics: this.#gatherMetrics,
         onCatalogChange: this.#onCatalogChange,

@@ -8,7 +8,7 @@ import { KeyLine, KeyPage, RangeDeleted } from '../../protocol/keys.ts'
 import { CountLine, KeyCount } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
 import { type CursorQuery, decodeCursor, encodeCursor } from '../../service/cursor.ts'
-import { type Bounds, boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
+import { boundsOf, delimitersOf, isPrefixItem, type KeyRangeBounds } from '../../service/limits.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { KeyRange } from '../../store/model/reads.ts'
 import type { GateRule } from '../gate.ts'
@@ -85,7 +85,7 @@ export const rangeRoutes = [
   }),
 ]
 
-function rangeOf(query: Static<typeof CountQuery>): Bounds & Pick<KeyRange, 'delimiters'> {
+function rangeOf(query: Static<typeof CountQuery>): KeyRangeBounds & Pick<KeyRange, 'delimiters'> {
   return { ...boundsOf(query), delimiters: delimitersOf(query.delimiter) }
 }
 

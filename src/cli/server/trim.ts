@@ -8,7 +8,7 @@ import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { Logger } from 'pino'
-import { pressure, processMemoryMeter } from '../../budget/pressure.ts'
+import { pressureThresholdBytes, processMemoryMeter } from '../../budget/pressure.ts'
 
 const MiB = 1024 * 1024
 
@@ -47,17 +47,17 @@ async function trimLoop(): Promise<void> {
   let lastTrim = { endedAt: 0, durationMs: 0, waitMs: 0, bytesAfterTrim: 0 }
   for (let bytesBeforeTrim = 0; ; ) {
     await sleep(
-      bytesBeforeTrim < pressure.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min,
+      bytesBeforeTrim < pressureThresholdBytes.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min,
       undefined,
       {
         ref: false,
       },
     )
     bytesBeforeTrim = measureProcessBytes()
-    if (bytesBeforeTrim < pressure.high) continue
+    if (bytesBeforeTrim < pressureThresholdBytes.high) continue
     const cooldownMs =
       lastTrim.durationMs *
-      (bytesBeforeTrim < pressure.critical ? cooldownFactors.high : cooldownFactors.critical)
+      (bytesBeforeTrim < pressureThresholdBytes.critical ? cooldownFactors.high : cooldownFactors.critical)
     const hasGrown = bytesBeforeTrim - lastTrim.bytesAfterTrim >= minUsefulTrimBytes
     if (performance.now() - lastTrim.endedAt < Math.max(cooldownMs, hasGrown ? 0 : lastTrim.waitMs)) continue
     // Load koffi, the library for calling C functions, only when the first trim is due, because the library

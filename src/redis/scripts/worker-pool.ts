@@ -93,7 +93,7 @@ export class WorkerPool {
       this.#queue.push(resourceConsumerKey, {
         tokenHash,
         team,
-        resourceConsumerKey: resourceConsumerKey,
+        resourceConsumerKey,
         batch: batchOfOneToken,
         queuedAt,
         results: [],

@@ -2,7 +2,7 @@
 // have any size.
 
 import { maxResponseBytes } from '../../budget/budget.ts'
-import { itemBytes } from '../../budget/reserved-page.ts'
+import { listedItemOverheadBytes } from '../../budget/reserved-page.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { fromLatin1, toLatin1 } from '../../service/scripts/key-view.ts'
 import { formatLimits } from '../../store/model/limits.ts'
@@ -85,7 +85,7 @@ async function* keyPages(
 }
 
 function memoryBytesOf(keys: readonly Buffer[]): number {
-  return keys.reduce((sum, { length }) => sum + itemBytes + length, 0)
+  return keys.reduce((sum, { length }) => sum + listedItemOverheadBytes + length, 0)
 }
 
 /**

@@ -40,7 +40,7 @@ export function parseNewToken(request: NewToken): {
     principal: principalOf(request),
     ...(ttl === undefined ? {} : { ttl: parseBoundedDuration('ttl', ttl) }),
   }
-  return { secret, tokenDefinition: tokenDefinition }
+  return { secret, tokenDefinition }
 }
 
 export type TokenUpdate = Pick<NewToken, 'ttl' | 'admin' | 'monitor' | 'backup' | 'stores' | 'mint'>

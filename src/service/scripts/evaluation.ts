@@ -212,7 +212,7 @@ export class ScriptGroupEvaluator {
         keysByPrefix,
         now: time,
         limits: { keyBytes: limits.keyBytes, valueBytes: this.#tasks[0].permit.maxValueBytes },
-        bytesLeftForOutput: bytesLeftForOutput,
+        bytesLeftForOutput,
       })
       if (results.length === 0) throw new Error('The interpreter returned no result')
       return results

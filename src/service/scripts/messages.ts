@@ -89,7 +89,7 @@ export function decodeRequest(
     watchedRevisions,
     isReadOnly,
     maxBytes,
-    reservedReplyBytes: reservedReplyBytes,
+    reservedReplyBytes,
     unlockedKeys: unlockedKeyStrings.map(fromLatin1),
   }
 }

@@ -214,7 +214,7 @@ export class Scripts {
         watchedRevisions,
         isReadOnly: cannotWrite,
         maxBytes,
-        reservedReplyBytes: reservedReplyBytes,
+        reservedReplyBytes,
       },
     }
   }
@@ -279,10 +279,7 @@ export class Scripts {
     const reservedReplyBytes = Math.ceil(1.25 * bytes)
     reservation.forceResize(0)
     await reservation.resize(reservedReplyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
-    return this.#extendDeadline(
-      { ...task, request: { ...task.request, reservedReplyBytes: reservedReplyBytes } },
-      startedAt,
-    )
+    return this.#extendDeadline({ ...task, request: { ...task.request, reservedReplyBytes } }, startedAt)
   }
 
   /** Extends the task's deadline by the time that the task has waited for memory. */

@@ -139,7 +139,7 @@ export async function revertPage(
       cursor: encodeCursor(permit, request, {
         targetRevision: to,
         plannedAtRevision: asOf,
-        hasAuditEntry: hasAuditEntry,
+        hasAuditEntry,
         afterKey: page.next,
         dryRunGrowth: growth,
       }),
