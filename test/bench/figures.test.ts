@@ -49,6 +49,15 @@ describe('Linux process statistics', () => {
   })
 })
 
+describe("the parser of the load generator's output", () => {
+  it('reads the request count and latencies from the last JSON line, and throws if there is none', () => {
+    const printed =
+      'Running 1s test\n  Latency {x}\n{"requests":7,"seconds":1.5,"p50":1,"p99":2,"p999":3,"failed":0}\n\n'
+    expect(figuresIn(printed)).toEqual({ requests: 7, seconds: 1.5, p50: 1, p99: 2, p999: 3, failed: 0 })
+    expect(() => figuresIn('unable to connect')).toThrow('The load told no figures: unable to connect')
+  })
+})
+
 describe("the benchmark's HTTP load generator", () => {
   it('gets its input as raw HTTP requests, each preceded by its length in bytes', () => {
     const bytes = requestBytes([put, get], '127.0.0.1:1').toString()
@@ -61,13 +70,6 @@ describe("the benchmark's HTTP load generator", () => {
 
   it('gets the same list of requests after the list is serialized for another process', () => {
     expect(exchangesIn(exchangeText([put, get]))).toEqual([put, get])
-  })
-
-  it('reports its request count and latencies in a last JSON line, which the benchmark parses', () => {
-    const printed =
-      'Running 1s test\n  Latency {x}\n{"requests":7,"seconds":1.5,"p50":1,"p99":2,"p999":3,"failed":0}\n\n'
-    expect(figuresIn(printed)).toEqual({ requests: 7, seconds: 1.5, p50: 1, p99: 2, p999: 3, failed: 0 })
-    expect(() => figuresIn('unable to connect')).toThrow('The load told no figures: unable to connect')
   })
 
   it('gets requests with the configured value size, key range and fraction of reads', () => {
