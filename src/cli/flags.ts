@@ -45,7 +45,7 @@ export function failOnClosedPipe(): void {
 }
 
 /** Returns a parser for a flag that takes a whole number from `min` to `max`. */
-export function wholeNumber(min: number, max: number): (text: string) => number {
+export function wholeNumberParser(min: number, max: number): (text: string) => number {
   return (text) => {
     const parsedNumber = Number(text)
     if (!/^\d+$/.test(text) || parsedNumber < min || parsedNumber > max) {

@@ -10,7 +10,7 @@ export const connectionHeading = 'Connection:'
  * Maps the command names of other tools to Trivet's commands. Commander itself suggests only names with a
  * similar spelling.
  */
-const commandsByForeignName: ReadonlyMap<string, readonly string[]> = new Map([
+const commandsBySynonym: ReadonlyMap<string, readonly string[]> = new Map([
   ['put', ['set']],
   ['cat', ['get']],
   ['ls', ['keys', 'list']],
@@ -53,7 +53,7 @@ function suggestSynonyms(command: Command): void {
   command.configureOutput({
     outputError: (text, write) => {
       const [errorText, typedName = ''] = /^error: unknown command '(.*)'/.exec(text) ?? []
-      const suggestedCommand = commandsByForeignName
+      const suggestedCommand = commandsBySynonym
         .get(typedName)
         ?.find((name) => command.commands.some((one) => one.name() === name))
       outputError?.(

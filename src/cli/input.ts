@@ -12,7 +12,7 @@ export type Input = {
   /**
    * The file's size and times. Set only for a regular file, which unlike a pipe can be read more than once.
    */
-  readonly stats: Stats | undefined
+  readonly regularFileStats: Stats | undefined
   readonly read: () => AsyncIterable<Buffer>
 }
 
@@ -32,12 +32,12 @@ export async function openInput(path: string): Promise<Input> {
   if (path === '-' || path === '/dev/stdin') {
     if (isStdinUsed) throw new Error('Only one argument can read standard input: use a file for the other.')
     isStdinUsed = true
-    return { path, stats: undefined, read: () => process.stdin }
+    return { path, regularFileStats: undefined, read: () => process.stdin }
   }
   const stats = await stat(path)
   if (stats.isDirectory()) throw new Error(`${path} must be a file, but it is a directory.`)
   const isRegularFile = stats.isFile() && !isDescriptorPath(path)
-  return { path, stats: isRegularFile ? stats : undefined, read: () => createReadStream(path) }
+  return { path, regularFileStats: isRegularFile ? stats : undefined, read: () => createReadStream(path) }
 }
 
 export async function readBytes(path: string): Promise<Buffer> {

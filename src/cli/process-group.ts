@@ -7,7 +7,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 
-export type GroupOptions = {
+export type ProcessGroupOptions = {
   readonly args: readonly string[]
   readonly env: NodeJS.ProcessEnv
   /**
@@ -38,7 +38,10 @@ export class ProcessGroup {
   }
 
   /** Starts the command. Rejects with a message for the user if the command cannot be started. */
-  static async start(executable: string, { args, env, hasOwnGroup }: GroupOptions): Promise<ProcessGroup> {
+  static async start(
+    executable: string,
+    { args, env, hasOwnGroup }: ProcessGroupOptions,
+  ): Promise<ProcessGroup> {
     const watchdog = hasOwnGroup ? startWatchdog() : undefined
     try {
       const child = spawn(executable, args, { stdio: 'inherit', env, detached: hasOwnGroup })

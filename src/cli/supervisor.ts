@@ -26,7 +26,7 @@ export type SupervisorOptions = {
    * Whether the command is a server. A server gets signals such as SIGHUP alone, without its child processes,
    * because a signal that makes the server reload would kill its workers.
    */
-  readonly isServer: boolean
+  readonly isCommandAServer: boolean
 }
 
 export type RunOptions = {
@@ -43,12 +43,12 @@ export type RunOptions = {
 
 export type RunResult = {
   /** The command's exit status, as a shell reports it. */
-  readonly status: number
+  readonly exitStatus: number
   /**
    * Whether the command was ended because `terminationRequest` aborted. False if this process itself was
    * asked to stop.
    */
-  readonly isInterrupted: boolean
+  readonly wasTerminatedOnRequest: boolean
   /**
    * `trivet run --signal` sends the command a signal when a key has changed. If that signal has killed the
    * command, this field has its name. Undefined otherwise, and also if this process itself was asked to stop.
@@ -128,8 +128,8 @@ export class Supervisor {
     if (terminationRequest.aborted) onTerminationRequest()
     else terminationRequest.addEventListener('abort', onTerminationRequest)
 
-    const status = await group.exitStatus
-    const wasInterrupted = terminationRequest.aborted
+    const exitStatus = await group.exitStatus
+    const wasTerminationRequested = terminationRequest.aborted
     terminateGroup(this.#options.leftoverProcessGraceMs)
     await group.waitUntilEnded()
     terminationRequest.removeEventListener('abort', onTerminationRequest)
@@ -138,11 +138,11 @@ export class Supervisor {
     // a shell or npm wraps the application: the wrapper then exits with 128 plus the signal's number.
     const wasKilledByChangeSignal =
       run.changeSignal !== undefined &&
-      status === exitStatusOfSignal(run.changeSignal) &&
+      exitStatus === exitStatusOfSignal(run.changeSignal) &&
       !this.stopRequest.aborted
     return {
-      status,
-      isInterrupted: wasInterrupted && !this.stopRequest.aborted,
+      exitStatus,
+      wasTerminatedOnRequest: wasTerminationRequested && !this.stopRequest.aborted,
       fatalChangeSignal: wasKilledByChangeSignal ? run.changeSignal : undefined,
     }
   }
@@ -176,7 +176,8 @@ export class Supervisor {
     // Do not forward a terminal's signal to a command in this process's group, because the terminal signals
     // the whole group itself.
     if (!this.#usesOwnGroup && hasTerminal() && terminalSignals.includes(signal)) return
-    if (this.#options.isServer && !isStopRequest && signal !== 'SIGQUIT') run.group.signalCommand(signal)
+    if (this.#options.isCommandAServer && !isStopRequest && signal !== 'SIGQUIT')
+      run.group.signalCommand(signal)
     else run.group.signal(signal)
   }
 

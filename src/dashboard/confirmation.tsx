@@ -13,7 +13,7 @@ export function Confirmation({
   submitLabel,
   cancelLabel = 'Cancel',
   isDangerous = textToConfirm !== undefined,
-  isReady = true,
+  canSubmit = true,
   onSubmit,
   close,
   children,
@@ -26,7 +26,7 @@ export function Confirmation({
   readonly cancelLabel?: string
   readonly isDangerous?: boolean
   /** False disables the submit button, for example while the dialog still counts the affected keys. */
-  readonly isReady?: boolean
+  readonly canSubmit?: boolean
   readonly onSubmit: () => Promise<unknown>
   readonly close: () => void
   readonly children: ComponentChildren
@@ -85,7 +85,7 @@ export function Confirmation({
           <button
             type="submit"
             class={isDangerous ? 'main dangerous' : 'main'}
-            disabled={isBusy || !isReady || (textToConfirm !== undefined && typedText !== textToConfirm)}
+            disabled={isBusy || !canSubmit || (textToConfirm !== undefined && typedText !== textToConfirm)}
           >
             {submitLabel}
           </button>

@@ -6,7 +6,7 @@ type DiffType = 'same' | 'removed' | 'added'
 
 export type DiffPart = { readonly type: DiffType; readonly text: string }
 
-type TokenRun = { readonly type: DiffType; readonly tokens: readonly string[] }
+type DiffRun = { readonly type: DiffType; readonly tokens: readonly string[] }
 
 /**
  * A diff takes time in proportion to the number of edits times the number of tokens (words or lines). These
@@ -27,7 +27,7 @@ export function diffTexts(before: string, after: string): readonly DiffPart[] {
  * Computes the diff of two token lists. Removed tokens precede their replacements. If the diff exceeds the
  * limits, everything between the first and the last change counts as replaced.
  */
-export function diffTokens(before: string[], after: string[]): readonly TokenRun[] {
+export function diffTokens(before: string[], after: string[]): readonly DiffRun[] {
   const maxEditLength = Math.min(maxEdits, Math.ceil(maxComparisons / (before.length + after.length)))
   const changes = diffArrays(before, after, { maxEditLength })
   if (changes !== undefined)

@@ -169,7 +169,7 @@ function SessionEndBanner({ endSession }: FrameProps) {
  */
 function OfflineBanner() {
   const { clusterPoller, token } = useSession()
-  const { unreachableSince, isRemoved, cluster, isTokenRejected } = useRerenderOnSample(clusterPoller)
+  const { unreachableSince, isNodeRemoved, cluster, isTokenRejected } = useRerenderOnSample(clusterPoller)
   if (unreachableSince === undefined || isTokenRejected) return null
   const otherMembers = (cluster?.members ?? []).filter(({ self }) => !self)
   const nodeName = cluster?.members.find(({ self }) => self)?.id ?? 'This node'
@@ -177,12 +177,12 @@ function OfflineBanner() {
     <div class="banner" role="alert">
       <p>
         <strong>
-          {isRemoved
+          {isNodeRemoved
             ? `${nodeName} is no longer a member of the cluster.`
             : `${nodeName} has not answered since ${formatClockTime(unreachableSince)}.`}
         </strong>{' '}
         The page shows the last known state.{' '}
-        {isRemoved ? 'Open the page at another member.' : 'The page continues when the node is back.'}
+        {isNodeRemoved ? 'Open the page at another member.' : 'The page continues when the node is back.'}
       </p>
       {otherMembers.map(({ id, http }) => (
         <button
@@ -198,8 +198,8 @@ function OfflineBanner() {
 }
 
 function DiscardDialog() {
-  const { proceed, close } = useDiscardPrompt()
-  if (proceed === undefined) return null
+  const { discardAndProceed, close } = useDiscardPrompt()
+  if (discardAndProceed === undefined) return null
   return (
     <Confirmation
       title="Discard your edit?"
@@ -207,7 +207,7 @@ function DiscardDialog() {
       cancelLabel="Keep editing"
       isDangerous
       close={close}
-      onSubmit={async () => proceed()}
+      onSubmit={async () => discardAndProceed()}
     >
       <p>You have changes that are not saved.</p>
     </Confirmation>

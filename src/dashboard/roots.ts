@@ -15,8 +15,8 @@ export type KeyTreeRoot = {
   /**
    * The store's number of keys. It is known only for admins, and for tokens that can access the whole store.
    */
-  readonly keys?: number
-  readonly bytes?: number
+  readonly storeKeyCount?: number
+  readonly storeBytes?: number
   /** The oldest point of the store's history. Undefined if the store keeps no history. */
   readonly historyFrom: StoreDescription['historyFrom']
 }
@@ -42,7 +42,7 @@ export function useDefaultRoot(roots: readonly KeyTreeRoot[]): KeyTreeRoot | und
   const previousRoot = defaultRootRef.current
   defaultRootRef.current =
     roots.find((root) => previousRoot !== undefined && isSameRoot(root, previousRoot)) ??
-    roots.toSorted((one, other) => (other.bytes ?? 0) - (one.bytes ?? 0))[0]
+    roots.toSorted((one, other) => (other.storeBytes ?? 0) - (one.storeBytes ?? 0))[0]
   return defaultRootRef.current
 }
 
@@ -53,7 +53,8 @@ export function useRoots(): Query<readonly KeyTreeRoot[]> {
       const roots = await rootsOf(session, signal)
       // With stale reads, all stores are read-only, because the user should not edit or revert a value that
       // may be out of date.
-      if (session.isStale) return roots.map((root) => ({ ...root, mayWrite: false, historyFrom: undefined }))
+      if (session.usesStaleReads)
+        return roots.map((root) => ({ ...root, mayWrite: false, historyFrom: undefined }))
       // While an editor has unsaved text, the list of stores is not updated. Otherwise the editor would
       // close, and lose the text, if somebody dropped its store.
       return previous !== undefined && hasUnsavedEdit() ? previous : roots
@@ -68,7 +69,10 @@ async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<re
   const storesByName = new Map(stores.map((store) => [store.name, store]))
   const sizesOf = (name: string) => {
     const { keys, bytes } = storesByName.get(name) ?? {}
-    return { ...(keys === undefined ? {} : { keys }), ...(bytes === undefined ? {} : { bytes }) }
+    return {
+      ...(keys === undefined ? {} : { storeKeyCount: keys }),
+      ...(bytes === undefined ? {} : { storeBytes: bytes }),
+    }
   }
   if (me.principal.type === 'admin') {
     return stores.map(({ name, historyFrom }) => ({

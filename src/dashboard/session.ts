@@ -18,7 +18,7 @@ export type Session = {
   readonly token: string
   readonly clusterPoller: ClusterPoller
   /** Whether the client reads the node's local copy of the keys, which may be out of date. */
-  readonly isStale?: boolean
+  readonly usesStaleReads?: boolean
 }
 
 const SessionContext = createContext<Session | undefined>(undefined)
@@ -57,5 +57,5 @@ export function staleSessionOf(session: Session): Session {
     return fetch(url, init)
   }
   const options = { endpoints: [baseUrl], token: session.token, fetch: fetchStale }
-  return { ...session, client: connectRemote(options, { fewWrites: true }), isStale: true }
+  return { ...session, client: connectRemote(options, { fewWrites: true }), usesStaleReads: true }
 }

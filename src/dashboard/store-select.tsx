@@ -30,7 +30,9 @@ export function StoreSelect({
         {roots.map((candidateRoot, index) => (
           <option key={`${candidateRoot.store}/${candidateRoot.prefix}`} value={index}>
             {grantLabel(candidateRoot)}
-            {showsSizes && candidateRoot.bytes !== undefined && ` (${formatBytes(candidateRoot.bytes)})`}
+            {showsSizes &&
+              candidateRoot.storeBytes !== undefined &&
+              ` (${formatBytes(candidateRoot.storeBytes)})`}
           </option>
         ))}
       </select>

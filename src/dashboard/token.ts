@@ -27,10 +27,10 @@ const channel = baseUrl === location.origin ? new BroadcastChannel('trivet.login
  */
 const tokenOfferWaitMs = 100
 
-let usedAt = Date.now()
+let lastUserInputAt = Date.now()
 for (const type of ['pointerdown', 'keydown'])
   addEventListener(type, () => {
-    usedAt = Date.now()
+    lastUserInputAt = Date.now()
   })
 
 function send(message: TabMessage): void {
@@ -43,7 +43,7 @@ function listen(listener: (message: TabMessage) => void, options: AddEventListen
 
 listen(({ type }) => {
   const token = sessionStorage.getItem(storageKey)
-  if (type === 'ask' && token) send({ type: 'offer', token, usedAt })
+  if (type === 'ask' && token) send({ type: 'offer', token, usedAt: lastUserInputAt })
 })
 
 /**

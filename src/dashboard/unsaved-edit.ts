@@ -5,7 +5,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 
 /** The function that discards the unsaved edit, or undefined if there is none. At most one editor is open. */
 let discardEdit: (() => void) | undefined
-let askToDiscard: ((proceed: () => void) => void) | undefined
+let askToDiscard: ((discardAndProceed: () => void) => void) | undefined
 
 export function hasUnsavedEdit(): boolean {
   return discardEdit !== undefined
@@ -50,10 +50,10 @@ export function useUnsavedEdit(isUnsaved: boolean, discard: () => void): void {
  * for the answer.
  */
 export function useDiscardPrompt(): {
-  readonly proceed: (() => void) | undefined
+  readonly discardAndProceed: (() => void) | undefined
   readonly close: () => void
 } {
-  const [proceed, setProceed] = useState<() => void>()
-  askToDiscard = (action) => setProceed(() => action)
-  return { proceed, close: () => setProceed(undefined) }
+  const [discardAndProceed, setDiscardAndProceed] = useState<() => void>()
+  askToDiscard = (action) => setDiscardAndProceed(() => action)
+  return { discardAndProceed, close: () => setDiscardAndProceed(undefined) }
 }

@@ -1,7 +1,7 @@
 // Tests that names which other users have chosen are shown safely on a terminal.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { table } from '../../src/cli/client/command.ts'
+import { formatTable } from '../../src/cli/client/command.ts'
 import { formatEvent, formatLongEvent } from '../../src/cli/commands/watch.ts'
 import { escapeControls, jsonLine, printable } from '../../src/cli/terminal-text.ts'
 import { formatDetails } from '../../src/protocol/audit.ts'
@@ -43,7 +43,7 @@ it('text for a terminal keeps its newlines, but its escape sequences are neutral
 })
 
 it('a newline in a table cell is escaped, so that it cannot forge a row', () => {
-  expect(table(['KEY'], [['a\nb\u009b']])).toBe('KEY\na\\nb\\u009b')
+  expect(formatTable(['KEY'], [['a\nb\u009b']])).toBe('KEY\na\\nb\\u009b')
 })
 
 it('a right-to-left override in the details of an audit entry is escaped', () => {

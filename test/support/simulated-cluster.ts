@@ -115,7 +115,7 @@ export class SimulatedCluster implements AsyncDisposable {
     this.network = new MemoryNetwork({
       seed: options.seed,
       delay: { min: 0, max: 1 },
-      reconnectDelay: 5,
+      reconnectDelayMs: 5,
       commandVersion: options.commandVersion,
       ...(world && { scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) } }),
     })
@@ -148,7 +148,7 @@ export class SimulatedCluster implements AsyncDisposable {
       // These three settings use the defaults of production.
       bounds: {},
       segmentBytes: undefined,
-      settling: undefined,
+      clockSettlingMs: undefined,
       // A getter, because the machine reads its settings again at each start.
       get settings() {
         return settings()

@@ -52,7 +52,7 @@ function run(test: () => Promise<void>): Promise<void> {
         // Waits for pending `setImmediate` callbacks too, because a module that queues work behind one would
         // otherwise block later tests.
         const done = () => isDone && !clock.hasPendingImmediates
-        world.run({ until: limitMs, done, afterEvent: () => {} })
+        world.run({ deadline: limitMs, done, afterEvent: () => {} })
         if (!isDone)
           throw new Error('The test waits for something real, or for over ten minutes of virtual time.')
         return result

@@ -22,7 +22,7 @@ import { warnOfUnusableValues } from './value-warnings.ts'
 export async function apply(path: string, flags: ApplyFlags): Promise<void> {
   const { prefix, prune, schema } = flags
   const source = await readSource(path, flags)
-  if (prune && source.values.size === 0 && !flags.allowEmptySource)
+  if (prune && source.valueByName.size === 0 && !flags.allowEmptySource)
     throw new Error(
       `${path} is empty, so --prune would delete every key: pass --allow-empty-source to do that.`,
     )
@@ -92,7 +92,7 @@ type PlanResult = {
   readonly others: number
 }
 
-function jsonResultOf({ changes, unchangedKeys, keptKeyCount, options }: Plan): PlanResult {
+function jsonResultOf({ changes, unchangedKeys, unprunedKeyCount, options }: Plan): PlanResult {
   return {
     applied: false,
     changes: changes.map(({ key, action, diffLines }) => ({
@@ -101,12 +101,12 @@ function jsonResultOf({ changes, unchangedKeys, keptKeyCount, options }: Plan): 
       diff: options.hideValues ? undefined : diffLines.map((line) => line.trimStart()),
     })),
     unchanged: unchangedKeys.length,
-    others: keptKeyCount,
+    others: unprunedKeyCount,
   }
 }
 
 function summaryOfPlan(
-  { changes, unchangedKeys, keptKeyCount }: Plan,
+  { changes, unchangedKeys, unprunedKeyCount }: Plan,
   options: { readonly dryRun: boolean },
 ): string {
   const {
@@ -116,9 +116,9 @@ function summaryOfPlan(
   } = Object.groupBy(changes, ({ action }) => action)
   const counts = { created: create.length, overwritten: overwrite.length, deleted: deleted.length }
   const summary = summaryOf({ ...counts, unchanged: unchangedKeys.length, skipped: {} }, options)
-  return keptKeyCount === 0
+  return unprunedKeyCount === 0
     ? summary
-    : `${summary}; ${keysText(keptKeyCount)} not in the source, which --prune would delete`
+    : `${summary}; ${keysText(unprunedKeyCount)} not in the source, which --prune would delete`
 }
 
 /**

@@ -3,10 +3,10 @@
 import { type Command, Option } from 'commander'
 import { operationLimits } from '../../protocol/rest.ts'
 import { withConnectionFlags } from '../client/command.ts'
-import { failOnClosedPipe, helpExample, wholeNumber } from '../flags.ts'
+import { failOnClosedPipe, helpExample, wholeNumberParser } from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { onePrefix, onePrefixOption } from '../prefixes.ts'
-import { type ApplyFlags, formats } from './flags.ts'
+import { type ApplyFlags, sourceFormats } from './flags.ts'
 
 /** Adds the command `trivet apply`. */
 export function addApplyCommand(program: Command): void {
@@ -14,7 +14,9 @@ export function addApplyCommand(program: Command): void {
     .argument('<source>', 'a directory, a YAML, JSON, TOML or .env file, or - for standard input')
     .option('--store <name>', 'store to use', 'default')
     .addOption(onePrefixOption('what each key begins with, such as config/shop/'))
-    .addOption(new Option('--format <format>', 'format of the file (default: by its name)').choices(formats))
+    .addOption(
+      new Option('--format <format>', 'format of the file (default: by its name)').choices(sourceFormats),
+    )
     .option(
       '--schema <path>',
       'JSON Schema that the source must match, as one object with a field for each name',
@@ -23,7 +25,7 @@ export function addApplyCommand(program: Command): void {
     .option(
       '--max-deletes <count>',
       'write nothing if --prune would delete more keys, or keys that it warns of',
-      wholeNumber(0, operationLimits.operations),
+      wholeNumberParser(0, operationLimits.operations),
     )
     .option('--allow-empty-source', 'let --prune delete all keys under the prefix')
     .option('--allow-empty-prefix', 'let --prune work on the whole store')

@@ -9,7 +9,7 @@ import { requireMemory } from './memory.ts'
 /** The measured heap overhead of one variable, in bytes, in addition to its text. */
 const variableOverheadBytes = 250
 
-/** Parses a `.env` file, whose lines must end with LF. Throws a `LineError` or a `SizeError`. */
+/** Parses a `.env` file, whose lines must end with LF. Throws a `LineError` or a `SourceTooLargeError`. */
 export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<string, string> {
   const statementPattern =
     /[^\S\n]*(?:#[^\n]*|(?:export[ \t]+)?([\p{L}\p{N}_./-]+)[ \t]*=([ \t]*)(?:("[^"]*"|'[^']*'|`[^`]*`)[ \t]*(?:#[^\n]*)?|([^\n]*)))?(?:\n|$)/uy

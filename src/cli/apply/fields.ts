@@ -2,7 +2,7 @@
 // and errors that name a line but never a value.
 
 /** The top-level fields of a file, in the file's order. `JSON.stringify` gives the text of each value. */
-export type Fields = ReadonlyMap<string, unknown>
+export type TopLevelFields = ReadonlyMap<string, unknown>
 
 /**
  * A mistake at one line of a source file. The caller puts the file and the line number before the message.

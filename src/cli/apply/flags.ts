@@ -3,14 +3,14 @@
 
 import type { ConnectionOptions } from '../client/connection.ts'
 
-export const formats = ['yaml', 'json', 'toml', 'env'] as const
+export const sourceFormats = ['yaml', 'json', 'toml', 'env'] as const
 
-export type Format = (typeof formats)[number]
+export type SourceFormat = (typeof sourceFormats)[number]
 
 export type ApplyFlags = ConnectionOptions & {
   readonly store: string
   readonly prefix: string
-  readonly format?: Format
+  readonly format?: SourceFormat
   readonly schema?: string
   readonly prune?: true
   readonly maxDeletes?: number

@@ -2,7 +2,7 @@
 // repeated names and round numbers, and its errors would quote the text, which may be secret.
 
 import { type ObjectNode, parse, type ValueNode } from '@humanwhocodes/momoa'
-import { duplicateNameChecker, exactNumber, type Fields, LineError } from './fields.ts'
+import { duplicateNameChecker, exactNumber, LineError, type TopLevelFields } from './fields.ts'
 import { requireMemory } from './memory.ts'
 
 /**
@@ -12,8 +12,8 @@ import { requireMemory } from './memory.ts'
 const heapBytesByPunctuation: Readonly<Record<string, number>> = { ',': 330, ':': 430, '[': 400, '{': 450 }
 const heapBytesPerEscape = 100
 
-/** Returns the top-level fields of a JSON file. Throws a `LineError` or a `SizeError`. */
-export function jsonFields(text: string): Fields {
+/** Returns the top-level fields of a JSON file. Throws a `LineError` or a `SourceTooLargeError`. */
+export function jsonFields(text: string): TopLevelFields {
   const rootNode = parseSyntaxTree(text)
   if (rootNode.type !== 'Object')
     throw new LineError(rootNode.loc.start.line, 'the top level must be an object, whose names become keys')
@@ -65,7 +65,7 @@ function syntaxErrorCauseAt(text: string, offset: number): string {
   return text.trim() === '' ? ', because the file is empty' : ''
 }
 
-function fieldsOfObjectNode({ members }: ObjectNode, text: string): Fields {
+function fieldsOfObjectNode({ members }: ObjectNode, text: string): TopLevelFields {
   const refuseDuplicateName = duplicateNameChecker()
   return new Map(
     members.map(({ name, value }) => {

@@ -20,7 +20,7 @@ const baselineMemory = {
 } as const
 
 /** The most memory that a source may take while it is read, in bytes. */
-const availableBytes = Math.max(
+const availableMemoryBytes = Math.max(
   8 * mebibyte,
   Math.min(
     oldSpaceLimitBytes() - baselineMemory.heapBytes,
@@ -35,13 +35,13 @@ const availableBytes = Math.max(
  * Thrown for a source that is too large for the memory. The message is a sentence without its subject.
  * `withPathInMessage` adds the file's path as the subject.
  */
-export class SizeError extends Error {}
+export class SourceTooLargeError extends Error {}
 
-/** Throws a `SizeError` unless this many bytes fit into the available memory. */
+/** Throws a `SourceTooLargeError` unless this many bytes fit into the available memory. */
 export function requireMemory(bytes: number): void {
-  if (bytes <= availableBytes) return
-  throw new SizeError(
-    `is too large for the ${bytesText(availableBytes)} of memory that this process can use: split it, or raise the memory limit and Node's --max-old-space-size`,
+  if (bytes <= availableMemoryBytes) return
+  throw new SourceTooLargeError(
+    `is too large for the ${bytesText(availableMemoryBytes)} of memory that this process can use: split it, or raise the memory limit and Node's --max-old-space-size`,
   )
 }
 

@@ -20,7 +20,7 @@ type PlannedChange = {
   readonly key: string
   readonly action: 'create' | 'overwrite' | 'delete'
   /** The new value. Undefined for a delete. */
-  readonly content: SourceValue | undefined
+  readonly newValue: SourceValue | undefined
   /**
    * The difference between the old and the new value, as lines to print. The plan keeps these lines instead
    * of the old value, because a thousand old values could fill the memory.
@@ -46,7 +46,7 @@ export type Plan = {
   /**
    * The number of keys under the prefix that are not in the source. They are kept, because `--prune` is off.
    */
-  readonly keptKeyCount: number
+  readonly unprunedKeyCount: number
   /** The revision of each changed and unchanged key when it was compared; 0 for a missing key. */
   readonly revisionByKey: ReadonlyMap<string, number>
 }
@@ -57,37 +57,46 @@ export type Plan = {
  */
 export async function makePlan(store: RemoteStore, source: Source, options: PlanOptions): Promise<Plan> {
   const { prefix, prune, hideValues } = options
-  const contentsNotYetCompared = new Map(
-    Array.from(source.values, ([name, content]) => [prefix + name, content]),
+  const valuesNotYetCompared = new Map(
+    Array.from(source.valueByName, ([name, newValue]) => [prefix + name, newValue]),
   )
-  for (const [key, content] of contentsNotYetCompared) checkWritable(key, content, options)
+  for (const [key, newValue] of valuesNotYetCompared) checkWritable(key, newValue, options)
   const changes: PlannedChange[] = []
   const unchangedKeys: string[] = []
   const revisionByKey = new Map<string, number>()
-  let keptKeyCount = 0
+  let unprunedKeyCount = 0
   let changeCount = 0
-  const addChange = (key: string, storedEntry: Entry | undefined, content: SourceValue | undefined): void => {
+  const addChange = (
+    key: string,
+    storedEntry: Entry | undefined,
+    newValue: SourceValue | undefined,
+  ): void => {
     if (++changeCount > operationLimits.operations) return
-    const action = content === undefined ? 'delete' : storedEntry === undefined ? 'create' : 'overwrite'
-    changes.push({ key, action, content, diffLines: hideValues ? [] : differenceLines(storedEntry, content) })
+    const action = newValue === undefined ? 'delete' : storedEntry === undefined ? 'create' : 'overwrite'
+    changes.push({
+      key,
+      action,
+      newValue,
+      diffLines: hideValues ? [] : differenceLines(storedEntry, newValue),
+    })
     revisionByKey.set(key, storedEntry?.revision ?? 0)
   }
   for await (const entry of store.entries({ prefix })) {
     const { key } = entry
-    const content = contentsNotYetCompared.get(key)
-    contentsNotYetCompared.delete(key)
+    const newValue = valuesNotYetCompared.get(key)
+    valuesNotYetCompared.delete(key)
     if (isLeasedOrLock(entry)) {
-      if (content !== undefined)
+      if (newValue !== undefined)
         throw new Error(
           `The key ${printable(key)} belongs to a lease: remove it from the source, or delete the key.`,
         )
-    } else if (content !== undefined && matchesSource(entry, content)) {
+    } else if (newValue !== undefined && matchesSource(entry, newValue)) {
       unchangedKeys.push(key)
       revisionByKey.set(key, entry.revision)
-    } else if (content !== undefined || prune) addChange(key, entry, content)
-    else keptKeyCount += 1
+    } else if (newValue !== undefined || prune) addChange(key, entry, newValue)
+    else unprunedKeyCount += 1
   }
-  for (const [key, content] of contentsNotYetCompared) addChange(key, undefined, content)
+  for (const [key, newValue] of valuesNotYetCompared) addChange(key, undefined, newValue)
   if (changeCount > operationLimits.operations)
     throw new Error(
       `The difference has ${keysText(changeCount)}, but one transaction takes at most ${operationLimits.operations}: ${splitAdvice}.`,
@@ -98,7 +107,7 @@ export async function makePlan(store: RemoteStore, source: Source, options: Plan
     options,
     changes,
     unchangedKeys: unchangedKeys,
-    keptKeyCount: keptKeyCount,
+    unprunedKeyCount,
     revisionByKey: revisionByKey,
   }
 }
@@ -139,10 +148,10 @@ export async function commitPlan(client: Client, plan: Plan): Promise<number | u
     0,
     operationLimits.operations,
   )
-  const writes = changes.map(({ key, content }) =>
-    content === undefined
+  const writes = changes.map(({ key, newValue }) =>
+    newValue === undefined
       ? op.delete(store.name, key)
-      : op.set(store.name, key, content.value, { contentType: content.contentType, ttl: 'none' }),
+      : op.set(store.name, key, newValue.value, { contentType: newValue.contentType, ttl: 'none' }),
   )
   const { succeeded, revision } = await client
     .transaction()

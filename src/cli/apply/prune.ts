@@ -52,10 +52,10 @@ function emptyDirectoryWarning(names: readonly string[], prefix: string, source:
     )
   const affectedDirectories = new Set(names.flatMap((name) => emptyDirectoryContaining(name) ?? []))
   if (affectedDirectories.size === 0) return undefined
-  const keys = names
+  const affectedKeys = names
     .filter((name) => emptyDirectoryContaining(name) !== undefined)
     .map((name) => prefix + name)
-  return `--prune would delete ${keyList(keys)}, because the source has no file in ${keyList([...affectedDirectories])}: a submodule may not be checked out.`
+  return `--prune would delete ${keyList(affectedKeys)}, because the source has no file in ${keyList([...affectedDirectories])}: a submodule may not be checked out.`
 }
 
 function unrelatedKeysWarning(names: readonly string[], prefix: string, source: Source): string | undefined {
@@ -70,7 +70,7 @@ function unrelatedKeysWarning(names: readonly string[], prefix: string, source: 
   // Keys with a further `/` after the prefix may belong to another application, if the prefix is too short.
   // That is likely only if the source is a file that has no such names itself. If the source is a directory,
   // the user may simply have removed a subdirectory.
-  if (source.type === 'directory' || Array.from(source.values.keys()).some((name) => name.includes('/')))
+  if (source.type === 'directory' || Array.from(source.valueByName.keys()).some((name) => name.includes('/')))
     return undefined
   const nestedNames = names.filter((name) => name.includes('/'))
   if (nestedNames.length === 0) return undefined

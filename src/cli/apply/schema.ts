@@ -4,7 +4,7 @@
 import { Ajv, type AnySchema, type ErrorObject, type ValidateFunction } from 'ajv'
 import { Ajv2019 } from 'ajv/dist/2019.js'
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import formats from 'ajv-formats'
+import sourceFormats from 'ajv-formats'
 import { jsonType } from '../../sdk/operations.ts'
 import { warn } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
@@ -39,13 +39,13 @@ export async function checkSchema(
   const schema = parseFile({ path: schemaPath, bytes: await readBytes(schemaPath) }, parseJson)
   const validate = compileSchema(schema, schemaPath)
   requireMemoryForValues(source)
-  const fields = Array.from(source.values, ([name, { value, contentType }]) => [
+  const parsedFieldEntries = Array.from(source.valueByName, ([name, { value, contentType }]) => [
     name,
     contentType === jsonType
       ? parseFile({ path: name, bytes: value, hideValues }, parseJson)
       : value.toString(),
   ])
-  if (validate(Object.fromEntries(fields))) return
+  if (validate(Object.fromEntries(parsedFieldEntries))) return
   const errors = validate.errors ?? []
   const schemaText = JSON.stringify(schema)
   // Returns a field name as an error message may show it. With `--hide-values`, the name of a nested field is
@@ -61,10 +61,10 @@ export async function checkSchema(
  * Throws unless all parsed values fit into memory at once, as validation requires. A parsed value takes about
  * an eighth of the memory of its syntax tree.
  */
-function requireMemoryForValues({ values }: Source): void {
+function requireMemoryForValues({ valueByName }: Source): void {
   let estimatedBytes = 0
   try {
-    for (const { value, contentType } of values.values()) {
+    for (const { value, contentType } of valueByName.values()) {
       estimatedBytes += 2 * value.length
       requireMemory(estimatedBytes)
       if (contentType === jsonType) estimatedBytes += estimateJsonTreeBytes(value.toString()) / 8
@@ -100,7 +100,7 @@ function compileSchema(schema: unknown, path: string): ValidateFunction {
     strictSchema: 'log',
     logger: { log: logWarning, warn: logWarning, error: () => {} },
   })
-  formats.default(ajv)
+  sourceFormats.default(ajv)
   try {
     return ajv.compile(schemaWithoutDraft as AnySchema)
   } catch (cause) {

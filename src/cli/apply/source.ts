@@ -12,10 +12,10 @@ import { bytesText } from '../progress-bar.ts'
 import { keyList } from '../terminal-text.ts'
 import { readDirectory, sourceLimits } from './directory.ts'
 import { dotenvFields } from './dotenv.ts'
-import { type Fields, LineError, type WarnAtLine } from './fields.ts'
-import type { ApplyFlags, Format } from './flags.ts'
+import { LineError, type TopLevelFields, type WarnAtLine } from './fields.ts'
+import type { ApplyFlags, SourceFormat } from './flags.ts'
 import { jsonFields } from './json.ts'
-import { requireMemory, SizeError } from './memory.ts'
+import { requireMemory, SourceTooLargeError } from './memory.ts'
 import { tomlFields } from './toml.ts'
 import { yamlFields } from './yaml.ts'
 
@@ -24,7 +24,7 @@ export type SourceValue = { readonly value: Buffer; readonly contentType: string
 export type Source = {
   readonly type: 'directory' | 'file'
   /** The source's values. The map's keys are the store's keys without the `--prefix`. */
-  readonly values: ReadonlyMap<string, SourceValue>
+  readonly valueByName: ReadonlyMap<string, SourceValue>
   readonly emptyDirectories: readonly string[]
 }
 
@@ -38,8 +38,11 @@ const textContentType = 'text/plain; charset=utf-8'
 
 const readersByFormat: Readonly<
   Record<
-    Format,
-    { readonly fileNamePattern: RegExp; readonly read: (text: string, warnAtLine: WarnAtLine) => Fields }
+    SourceFormat,
+    {
+      readonly fileNamePattern: RegExp
+      readonly read: (text: string, warnAtLine: WarnAtLine) => TopLevelFields
+    }
   >
 > = {
   yaml: { fileNamePattern: /\.ya?ml$/i, read: yamlFields },
@@ -58,10 +61,10 @@ export async function readSource(
 ): Promise<Source> {
   if (format === undefined && path !== '-' && (await stat(path)).isDirectory()) {
     const { files, emptyDirectories } = await readDirectory(path)
-    const values = new Map(
+    const valueByName = new Map(
       Array.from(files, ([name, value]) => [name, { value, contentType: contentTypeOf(name, value) }]),
     )
-    return { type: 'directory', values, emptyDirectories }
+    return { type: 'directory', valueByName, emptyDirectories }
   }
   const reader = format
     ? readersByFormat[format]
@@ -69,7 +72,7 @@ export async function readSource(
   if (reader === undefined)
     throw new Error(`The name ${path} does not tell the format: pass --format yaml, json, toml or env.`)
   const bytes = await readWithSizeLimit(path)
-  const contentOf = (field: unknown): SourceValue =>
+  const sourceValueOfField = (field: unknown): SourceValue =>
     reader === readersByFormat.env
       ? { value: Buffer.from(String(field)), contentType: textContentType }
       : { value: Buffer.from(JSON.stringify(field)), contentType: jsonType }
@@ -78,14 +81,14 @@ export async function readSource(
     if (!linesByWarning.has(clause)) linesByWarning.set(clause, [])
     linesByWarning.get(clause)?.push(String(line))
   }
-  const values = parseFile({ path, bytes, hideValues }, (text) => {
+  const valueByName = parseFile({ path, bytes, hideValues }, (text) => {
     const fields = reader.read(text, warnAtLine)
     requireMemory(heapBytesPerKey * fields.size)
-    return new Map(Array.from(fields, ([name, field]) => [name, contentOf(field)]))
+    return new Map(Array.from(fields, ([name, field]) => [name, sourceValueOfField(field)]))
   })
   for (const [clause, lines] of linesByWarning)
     warn(`${path}, ${lines.length === 1 ? 'line' : 'lines'} ${keyList(lines)}: ${clause}.`)
-  return { type: 'file', values, emptyDirectories: [] }
+  return { type: 'file', valueByName, emptyDirectories: [] }
 }
 
 type TextFile = { readonly path: string; readonly bytes: Buffer; readonly hideValues?: true | undefined }
@@ -114,9 +117,9 @@ export function parseFile<Result>(
   }
 }
 
-/** Puts the file's path in front of the message of a `SizeError`. Returns any other error unchanged. */
+/** Puts the file's path in front of the message of a `SourceTooLargeError`. Returns any other error unchanged. */
 export function withPathInMessage(path: string, error: unknown): unknown {
-  return error instanceof SizeError ? new Error(`${path} ${error.message}.`) : error
+  return error instanceof SourceTooLargeError ? new Error(`${path} ${error.message}.`) : error
 }
 
 /**
@@ -135,7 +138,7 @@ async function readWithSizeLimit(path: string): Promise<Buffer> {
   const chunks: Buffer[] = []
   let bytes = 0
   try {
-    checkSourceSize(input.stats?.size ?? 0)
+    checkSourceSize(input.regularFileStats?.size ?? 0)
     for await (const chunk of input.read()) {
       bytes += chunk.length
       checkSourceSize(bytes)
@@ -148,7 +151,8 @@ async function readWithSizeLimit(path: string): Promise<Buffer> {
 }
 
 function checkSourceSize(bytes: number): void {
-  if (bytes > sourceLimits.bytes) throw new SizeError(`must have at most ${bytesText(sourceLimits.bytes)}`)
+  if (bytes > sourceLimits.bytes)
+    throw new SourceTooLargeError(`must have at most ${bytesText(sourceLimits.bytes)}`)
   // Reading needs four times the file's size: for the chunks, their concatenated copy, and a string with up
   // to two bytes per character.
   requireMemory(4 * bytes)

@@ -4,9 +4,9 @@
 import { parse, TomlError } from 'smol-toml'
 import {
   exactNumber,
-  type Fields,
   LineError,
   messageAsClause,
+  type TopLevelFields,
   toDecimalText,
   type WarnAtLine,
 } from './fields.ts'
@@ -29,8 +29,8 @@ const tokenPattern = new RegExp(
   'gs',
 )
 
-/** Returns the top-level fields of a TOML file. Throws a `LineError` or a `SizeError`. */
-export function tomlFields(text: string, warnAtLine: WarnAtLine): Fields {
+/** Returns the top-level fields of a TOML file. Throws a `LineError` or a `SourceTooLargeError`. */
+export function tomlFields(text: string, warnAtLine: WarnAtLine): TopLevelFields {
   requireMemoryForTables(text)
   try {
     parse(text, { integersAsBigInt: true })
@@ -43,18 +43,20 @@ export function tomlFields(text: string, warnAtLine: WarnAtLine): Fields {
       causeText.includes('redefine') ? 'a name is repeated, so remove one' : syntaxMessage,
     )
   }
-  const { indexedText, values } = replaceLiteralsWithIndexes(text, warnAtLine)
+  const { textWithIndexes, literalValues } = replaceLiteralsWithIndexes(text, warnAtLine)
   const withExactValues = (node: unknown): unknown => {
-    if (typeof node === 'number') return values[node]
+    if (typeof node === 'number') return literalValues[node]
     if (typeof node !== 'object' || node === null) return node
     if (Array.isArray(node)) return node.map(withExactValues)
     return Object.fromEntries(Object.entries(node).map(([name, field]) => [name, withExactValues(field)]))
   }
-  return new Map(Object.entries(parse(indexedText)).map(([name, field]) => [name, withExactValues(field)]))
+  return new Map(
+    Object.entries(parse(textWithIndexes)).map(([name, field]) => [name, withExactValues(field)]),
+  )
 }
 
 /**
- * Throws a `SizeError` unless the parsed text fits into memory. The constants are measured heap bytes. Each
+ * Throws a `SourceTooLargeError` unless the parsed text fits into memory. The constants are measured heap bytes. Each
  * bracket, and each dot in a name, creates a table or an array.
  */
 function requireMemoryForTables(text: string): void {
@@ -80,23 +82,23 @@ function requireMemoryForTables(text: string): void {
 function replaceLiteralsWithIndexes(
   text: string,
   warnAtLine: WarnAtLine,
-): { readonly indexedText: string; readonly values: readonly unknown[] } {
-  const values: unknown[] = []
+): { readonly textWithIndexes: string; readonly literalValues: readonly unknown[] } {
+  const literalValues: unknown[] = []
   /** The brackets of the open arrays and inline tables. */
   const openBrackets: string[] = []
   let previousToken = ''
   let line = 1
-  const indexedText = text.replace(tokenPattern, (token) => {
+  const textWithIndexes = text.replace(tokenPattern, (token) => {
     const isInValuePosition = previousToken === '=' || openBrackets.at(-1) === '['
     previousToken = token
     line += token.split('\n').length - 1
     if (token === ']' || token === '}') openBrackets.pop()
     else if (isInValuePosition && (token === '[' || token === '{')) openBrackets.push(token)
     else if (isInValuePosition && /^([\d+-]|inf|nan)/.test(token))
-      return String(values.push(exactValueOf(token, line, warnAtLine)) - 1)
+      return String(literalValues.push(exactValueOf(token, line, warnAtLine)) - 1)
     return token
   })
-  return { indexedText, values }
+  return { textWithIndexes, literalValues }
 }
 
 function exactValueOf(token: string, line: number, warnAtLine: WarnAtLine): unknown {

@@ -40,8 +40,8 @@ export function warnOfUnusableValues(plan: Plan, source: Source): void {
   warnOfUnusableVariables(plan, source)
 }
 
-function warnOfSuspiciousFiles({ values }: Source): void {
-  const filesByFailedCheck = Map.groupBy(values, ([name, { value }]) =>
+function warnOfSuspiciousFiles({ valueByName }: Source): void {
+  const filesByFailedCheck = Map.groupBy(valueByName, ([name, { value }]) =>
     fileChecks.find(({ isViolatedBy }) => isViolatedBy(name, value)),
   )
   for (const [check, files] of filesByFailedCheck)
@@ -66,17 +66,18 @@ function isJson(key: string, value: Buffer): boolean {
  * Warns about keys that `trivet run` refuses to pass as environment variables. While such a key exists,
  * `trivet run` passes no further change to its application, and refuses to start the application again.
  */
-function warnOfUnusableVariables({ changes, options: { prefix } }: Plan, { values }: Source): void {
-  const riskyNames = Array.from(values.keys()).filter(isRiskyName)
+function warnOfUnusableVariables({ changes, options: { prefix } }: Plan, { valueByName }: Source): void {
+  const riskyNames = Array.from(valueByName.keys()).filter(isRiskyName)
   if (riskyNames.length > 0)
     warn(
       `"trivet run" refuses these names unless it has --allow for each, because they could run code or divert connections: ${keyList(riskyNames)}.`,
     )
   // Check only the values that this apply writes. Many sources are not meant for `trivet run`, and their
   // unchanged values would otherwise cause the same warning at every apply.
-  const writtenEntries = changes.flatMap(({ key, content }) =>
-    content === undefined ? [] : [[key.slice(prefix.length), { key, ...content }] as const],
+  const writtenEntries = changes.flatMap(({ key, newValue }) =>
+    newValue === undefined ? [] : [[key.slice(prefix.length), { key, ...newValue }] as const],
   )
-  const { refusals } = variablesOf(writtenEntries, riskyNames)
-  if (refusals.length > 0) warn(`"trivet run" would refuse these keys: ${refusalsText(refusals)}.`)
+  const { refusalReasons } = variablesOf(writtenEntries, riskyNames)
+  if (refusalReasons.length > 0)
+    warn(`"trivet run" would refuse these keys: ${refusalsText(refusalReasons)}.`)
 }

@@ -26,9 +26,9 @@ import { sourceLimits } from './directory.ts'
 import {
   duplicateNameChecker,
   exactNumber,
-  type Fields,
   LineError,
   messageAsClause,
+  type TopLevelFields,
   toDecimalText,
   type WarnAtLine,
 } from './fields.ts'
@@ -78,12 +78,12 @@ type YamlValue = {
    * The size of the value as JSON, in bytes. Fields from a YAML merge (`<<`) count even if they are
    * overridden, because merging them also takes time.
    */
-  readonly bytes: number
+  readonly jsonBytes: number
   /**
    * The fields that this value contributes to a YAML merge (`<<`). Set only for a mapping, or a list of
    * mappings.
    */
-  readonly members?: readonly MappingMember[]
+  readonly membersForMerge?: readonly MappingMember[]
 }
 
 type MappingMember =
@@ -100,8 +100,8 @@ type ReadContext = {
   readonly warnAtLine: WarnAtLine
 }
 
-/** Returns the top-level fields of a YAML file. Throws a `LineError` or a `SizeError`. */
-export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
+/** Returns the top-level fields of a YAML file. Throws a `LineError` or a `SourceTooLargeError`. */
+export function yamlFields(text: string, warnAtLine: WarnAtLine): TopLevelFields {
   requireMemoryForTree(text)
   const lineCounter = new LineCounter()
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line
@@ -120,10 +120,14 @@ export function yamlFields(text: string, warnAtLine: WarnAtLine): Fields {
   if (!isMap(contents))
     throw new LineError(lineAt(contents.range[0]), 'the top level must have lines such as "name: value"')
   const lineOf = (node: ParsedNode): number => lineAt(node.range[0])
-  const { members = [], bytes } = readNode(contents, { anchors: new Map(), lineOf, warnAtLine })
+  const { membersForMerge: members = [], jsonBytes } = readNode(contents, {
+    anchors: new Map(),
+    lineOf,
+    warnAtLine,
+  })
   // Serializing the values needs up to four times their size. A JSON string may take two bytes per character,
   // and is copied once before it is converted to bytes.
-  requireMemory(4 * bytes)
+  requireMemory(4 * jsonBytes)
   for (const { key, value } of contents.items)
     if (value === null || (isScalar(value) && value.value === null && value.source === ''))
       warnAtLine(
@@ -154,7 +158,7 @@ function parseYamlDocument(text: string, lineCounter: LineCounter): Document.Par
 }
 
 /**
- * Estimates the memory of the syntax tree token by token, and throws a `SizeError` as soon as the tree would
+ * Estimates the memory of the syntax tree token by token, and throws a `SourceTooLargeError` as soon as the tree would
  * not fit. The lexer keeps no tokens in memory, so this check works for a file of any size.
  */
 function requireMemoryForTree(text: string): void {
@@ -177,14 +181,14 @@ function requireMemoryForTree(text: string): void {
 }
 
 function readNode(node: ParsedNode | null, context: ReadContext): YamlValue {
-  if (node === null) return { json: null, bytes: 4 }
+  if (node === null) return { json: null, jsonBytes: 4 }
   if (isAlias(node)) return resolveAlias(node, context)
   const anchor: { value: YamlValue | 'open' } = { value: 'open' }
   if (node.anchor !== undefined) context.anchors.set(node.anchor, anchor)
   if (isMap(node)) anchor.value = readMapping(node.items, context)
   else if (isSeq(node)) anchor.value = readList(node.items, context)
   else anchor.value = readScalar(node, context)
-  if (anchor.value.bytes > sourceLimits.bytes)
+  if (anchor.value.jsonBytes > sourceLimits.bytes)
     throw new LineError(
       context.lineOf(node),
       `with its aliases expanded, the source exceeds ${bytesText(sourceLimits.bytes)}`,
@@ -202,16 +206,21 @@ function resolveAlias(alias: Alias.Parsed, { anchors, lineOf }: ReadContext): Ya
 
 function readList(nodes: readonly ParsedNode[], context: ReadContext): YamlValue {
   const items = nodes.map((node) => readNode(node, context))
-  const bytes = items.reduce((sum, item) => sum + item.bytes + 1, 2)
+  const jsonBytes = items.reduce((sum, item) => sum + item.jsonBytes + 1, 2)
   const json = items.map((item) => item.json)
-  if (items.some((item) => item.members === undefined || Array.isArray(item.json))) return { json, bytes }
-  return { json, bytes, members: items.map(({ members = [] }) => ({ type: 'merge', members })) }
+  if (items.some((item) => item.membersForMerge === undefined || Array.isArray(item.json)))
+    return { json, jsonBytes }
+  return {
+    json,
+    jsonBytes,
+    membersForMerge: items.map(({ membersForMerge: members = [] }) => ({ type: 'merge', members })),
+  }
 }
 
 function readMapping(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], context: ReadContext): YamlValue {
   const refuseDuplicateName = duplicateNameChecker()
   const members: MappingMember[] = []
-  let bytes = 2
+  let jsonBytes = 2
   for (const pair of pairs) {
     const line = context.lineOf(pair.key)
     const key = readNode(pair.key, context)
@@ -223,15 +232,20 @@ function readMapping(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], cont
     if (isUnquotedName && name !== name.trim())
       throw new LineError(line, 'a name must not begin or end with a blank')
     const value = readNode(pair.value, context)
-    bytes += key.bytes + value.bytes + 2
+    jsonBytes += key.jsonBytes + value.jsonBytes + 2
     if (!isUnquotedName || name !== '<<') members.push({ type: 'field', name, json: value.json })
-    else if (value.members !== undefined) members.push({ type: 'merge', members: value.members })
+    else if (value.membersForMerge !== undefined)
+      members.push({ type: 'merge', members: value.membersForMerge })
     else throw new LineError(line, 'the value of << must be a mapping, or a list of mappings')
   }
   // A YAML merge (`<<`) copies fields, which could fill the memory before the source's size is checked. So a
   // mapping with a merge is built only when it is serialized.
   const hasMerge = members.some(({ type }) => type === 'merge')
-  return { json: hasMerge ? { toJSON: () => buildObject(members) } : buildObject(members), bytes, members }
+  return {
+    json: hasMerge ? { toJSON: () => buildObject(members) } : buildObject(members),
+    jsonBytes,
+    membersForMerge: members,
+  }
 }
 
 /**
@@ -259,7 +273,7 @@ function buildObject(members: readonly MappingMember[]): Readonly<Record<string,
 function readScalar(scalar: Scalar.Parsed, { lineOf, warnAtLine }: ReadContext): YamlValue {
   const isNumber = typeof scalar.value === 'number' || typeof scalar.value === 'bigint'
   const json = isNumber ? readNumber(scalar.source, lineOf(scalar), warnAtLine) : scalar.value
-  return { json, bytes: Buffer.byteLength(JSON.stringify(json)) }
+  return { json, jsonBytes: Buffer.byteLength(JSON.stringify(json)) }
 }
 
 function readNumber(source: string, line: number, warnAtLine: WarnAtLine): unknown {

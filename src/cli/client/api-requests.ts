@@ -20,7 +20,7 @@ import {
 import type { ClusterAccess } from './connection.ts'
 
 /** A JSON object whose fields are not checked yet. */
-export type Body = Readonly<Record<string, unknown>>
+export type JsonBody = Readonly<Record<string, unknown>>
 
 /** Sends requests, and retries each until it has a response or times out. */
 export class ApiClient implements Disposable {
@@ -43,7 +43,7 @@ export class ApiClient implements Disposable {
   }
 
   /** Sends a request, and returns its JSON body. Rejects with the same errors as the SDK's methods. */
-  async request(request: ApiRequest): Promise<Body> {
+  async request(request: ApiRequest): Promise<JsonBody> {
     return parseResponse(await this.#requester.send(request), request.effect !== 'none', (fields) => fields)
   }
 
@@ -56,10 +56,10 @@ export class ApiClient implements Disposable {
    * Calls an administration method of the SDK. Also returns the raw body of the response, which `--json`
    * prints.
    */
-  async administer<T>(
+  async callAdminMethod<T>(
     call: (admin: Administration) => Promise<T>,
-  ): Promise<{ readonly result: T; readonly body: Body }> {
-    let body: Body = {}
+  ): Promise<{ readonly result: T; readonly body: JsonBody }> {
+    let body: JsonBody = {}
     const admin = new Administration(async (request) => {
       const response = await this.#requester.send(request)
       body = parseResponse(response, request.effect !== 'none', (fields) => fields)
@@ -75,7 +75,7 @@ export class ApiClient implements Disposable {
 }
 
 /** Parses the body of a response as a JSON object. Throws if the body is anything else. */
-export function bodyOf(text: string, endpoint: string): Body {
+export function parseJsonBody(text: string, endpoint: string): JsonBody {
   try {
     const parsed: unknown = JSON.parse(text)
     if (typeof parsed === 'object' && parsed !== null) return { ...parsed }

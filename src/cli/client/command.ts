@@ -11,11 +11,11 @@ import { type ClusterAccess, type ConnectionOptions, findConnection } from './co
 
 /** Adds the flags of a command that calls a cluster and prints the response. */
 export function withConnectionFlags(command: Command, timeout = '5s'): Command {
-  return withClusterFlags(command, timeout).option('--json', 'print the result as JSON')
+  return withEndpointAndTokenFlags(command, timeout).option('--json', 'print the result as JSON')
 }
 
 /** Adds the flags that select the cluster and the token. */
-export function withClusterFlags(command: Command, timeout = '5s'): Command {
+export function withEndpointAndTokenFlags(command: Command, timeout = '5s'): Command {
   const tokenFileHelp =
     'file with the token, read for each request, unless TRIVET_TOKEN is set (default: ./data/admin.token)'
   return withEndpointFlags(command, timeout, new Option('--token-file <path>', tokenFileHelp))
@@ -82,7 +82,7 @@ export function ttlArgument(text: string): string {
  * Formats a table with a row of titles. Each column is as wide as its widest cell. An undefined cell is shown
  * as `-`.
  */
-export function table(
+export function formatTable(
   titles: readonly string[],
   rows: readonly (readonly (string | number | undefined)[])[],
 ): string {

@@ -29,7 +29,7 @@ export function addAppCommands(program: Command): void {
     .addHelpText('after', helpExample('app list'))
     .action(async (options: AppOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { result, body } = await api.administer((admin) => admin.apps({}))
+      const { result, body } = await api.callAdminMethod((admin) => admin.apps({}))
       const text = tableWithSettings(['ID', 'KEYS', 'SIZE'], result, ({ id, keys, bytes }) => [
         id,
         keys,
@@ -47,7 +47,7 @@ export function addAppCommands(program: Command): void {
       const settingChanges = settingChangesOf(command)
       await confirmTurningOffHistory(command, id)
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.updateApp(id, settingChanges, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.updateApp(id, settingChanges, {}))
       print(options, body, `${id} is updated`)
     })
 
@@ -58,7 +58,7 @@ export function addAppCommands(program: Command): void {
     .addHelpText('after', helpExample('app remove com.example.todo'))
     .action(async (id: string, options: AppOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.removeApp(id, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.removeApp(id, {}))
       print(options, body, `${id} is removed`)
     })
 }

@@ -11,9 +11,9 @@ import {
   withReadableTokenType,
 } from '../../protocol/audit.ts'
 import type { Client } from '../../sdk/client.ts'
-import { print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
+import { formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { helpExample, wholeNumber } from '../flags.ts'
+import { helpExample, wholeNumberParser } from '../flags.ts'
 
 type AuditOptions = ConnectionOptions &
   AuditQuery<string> & {
@@ -28,11 +28,11 @@ export function addAuditCommand(program: Command): void {
     .addOption(new Option('--action <action>', 'only this action').choices(auditActions))
     .option('--store <name>', 'only actions on this store')
     .option('--since <time>', 'a duration such as 30m, or a time with a zone')
-    .option('--before <id>', 'only entries with a lower id', wholeNumber(1, 2 ** 48))
+    .option('--before <id>', 'only entries with a lower id', wholeNumberParser(1, 2 ** 48))
     .option(
       '--limit <number>',
       'maximum number of entries',
-      wholeNumber(1, 1_000_000),
+      wholeNumberParser(1, 1_000_000),
       auditPageLimits.defaultEntries,
     )
     .addOption(
@@ -49,15 +49,23 @@ export function addAuditCommand(program: Command): void {
 async function printAuditLog(client: Client, options: AuditOptions): Promise<void> {
   const { by, action, store, since, consistency } = options
   const entries: AuditEntry[] = []
-  let nextPageBefore = options.before
-  let isRecording = true
+  let nextPageBeforeId = options.before
+  let isAuditRecording = true
   do {
     const limit = Math.min(options.limit - entries.length, auditPageLimits.entries)
-    const page = await client.audit({ by, action, store, since, consistency, before: nextPageBefore, limit })
+    const page = await client.audit({
+      by,
+      action,
+      store,
+      since,
+      consistency,
+      before: nextPageBeforeId,
+      limit,
+    })
     entries.push(...page.entries)
-    nextPageBefore = page.next
-    isRecording = page.recording
-  } while (nextPageBefore !== undefined && entries.length < options.limit)
+    nextPageBeforeId = page.next
+    isAuditRecording = page.recording
+  } while (nextPageBeforeId !== undefined && entries.length < options.limit)
   const rows = entries.map(({ id, time, revision, token, action, store, details }) => [
     id,
     time.toISOString(),
@@ -67,11 +75,11 @@ async function printAuditLog(client: Client, options: AuditOptions): Promise<voi
     store,
     formatDetails(withReadableTokenType(details)),
   ])
-  const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
-  if (nextPageBefore !== undefined) lines.push(`For older entries add --before ${nextPageBefore}.`)
-  if (!isRecording)
+  const lines = [formatTable(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
+  if (nextPageBeforeId !== undefined) lines.push(`For older entries add --before ${nextPageBeforeId}.`)
+  if (!isAuditRecording)
     lines.push(
       'Recording begins when every member is upgraded. Until then, search the log of each node for "audit".',
     )
-  print(options, { entries, next: nextPageBefore, recording: isRecording }, lines.join('\n'))
+  print(options, { entries, next: nextPageBeforeId, recording: isAuditRecording }, lines.join('\n'))
 }

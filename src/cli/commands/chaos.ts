@@ -3,7 +3,7 @@
 import { randomInt } from 'node:crypto'
 import type { Command } from 'commander'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
-import { helpExample, wholeNumber } from '../flags.ts'
+import { helpExample, wholeNumberParser } from '../flags.ts'
 
 type ChaosFlags = {
   readonly seconds?: number
@@ -37,25 +37,25 @@ export function addChaosCommand(program: Command, setExitStatus: (status: number
     .option(
       '--seconds <count>',
       'duration of the faults (default: 60, or until the command ends)',
-      wholeNumber(5, 86_400),
+      wholeNumberParser(5, 86_400),
     )
-    .option('--nodes <count>', 'number of nodes (default: 5, or 3 with a command)', wholeNumber(3, 9))
-    .option('--seed <number>', 'seed of the fault schedule (default: random)', wholeNumber(0, 2 ** 31))
+    .option('--nodes <count>', 'number of nodes (default: 5, or 3 with a command)', wholeNumberParser(3, 9))
+    .option('--seed <number>', 'seed of the fault schedule (default: random)', wholeNumberParser(0, 2 ** 31))
     .option('--faults <names>', 'comma-separated faults, none or all', 'all')
     .option(
       '--rate <count>',
       'calls per second of the built-in clients (default: 150, or 20 with a command)',
-      wholeNumber(1, 10_000),
+      wholeNumberParser(1, 10_000),
     )
     .option(
       '--clients <count>',
       'number of built-in clients (default: 16, or 4 with a command)',
-      wholeNumber(1, 500),
+      wholeNumberParser(1, 500),
     )
     .option(
       '--threads <count>',
       'client threads per node (default: 2 on Linux, otherwise 1)',
-      wholeNumber(0, 8),
+      wholeNumberParser(0, 8),
     )
     .option('--report <file>', 'file for the HTML report', 'chaos-report.html')
     .option('--history <file>', 'file for the calls of the built-in clients, as JSON lines')

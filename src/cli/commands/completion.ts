@@ -31,17 +31,17 @@ type CompletionWord = { readonly text: string; readonly description: string }
 /** A subcommand, or `trivet` itself, with the words that may follow it. */
 type CommandCompletions = {
   /** The command's path, such as `/token/create`. It is empty for `trivet` itself. */
-  readonly path: string
-  readonly commands: readonly CompletionWord[]
+  readonly commandPath: string
+  readonly subcommands: readonly CompletionWord[]
   readonly flags: readonly (CompletionWord & {
     readonly takesValue: boolean
     readonly choices: readonly string[]
   })[]
   /** The possible values of the command's argument, if they are known. */
-  readonly choices: readonly string[]
+  readonly argumentChoices: readonly string[]
 }
 
-function completionsOf(command: Command, path = ''): readonly CommandCompletions[] {
+function completionsOf(command: Command, commandPath = ''): readonly CommandCompletions[] {
   const flags = command.options.flatMap((option) =>
     option.long === undefined || option.long === null
       ? []
@@ -56,17 +56,19 @@ function completionsOf(command: Command, path = ''): readonly CommandCompletions
   )
   const helpFlag = { text: '--help', description: 'display help for command', takesValue: false, choices: [] }
   const commandCompletions: CommandCompletions = {
-    path,
-    commands: command.commands.map((subcommand) => ({
+    commandPath,
+    subcommands: command.commands.map((subcommand) => ({
       text: subcommand.name(),
       description: subcommand.summary(),
     })),
     flags: [...flags, helpFlag],
-    choices: command.registeredArguments.flatMap((argument) => argument.argChoices ?? []),
+    argumentChoices: command.registeredArguments.flatMap((argument) => argument.argChoices ?? []),
   }
   return [
     commandCompletions,
-    ...command.commands.flatMap((subcommand) => completionsOf(subcommand, `${path}/${subcommand.name()}`)),
+    ...command.commands.flatMap((subcommand) =>
+      completionsOf(subcommand, `${commandPath}/${subcommand.name()}`),
+    ),
   ]
 }
 
@@ -92,7 +94,7 @@ function flagsTakingAnyValue(completions: readonly CommandCompletions[]): readon
 }
 
 function commandPaths(completions: readonly CommandCompletions[]): readonly string[] {
-  return completions.map(({ path }) => path).filter((path) => path !== '')
+  return completions.map(({ commandPath }) => commandPath).filter((commandPath) => commandPath !== '')
 }
 
 // Each completion script finds the current subcommand by walking through the words typed so far. The scripts
@@ -100,9 +102,9 @@ function commandPaths(completions: readonly CommandCompletions[]): readonly stri
 // the descriptions, which may contain any character.
 
 function bashScript(completions: readonly CommandCompletions[]): string {
-  const caseBranches = completions.map(({ path, commands, flags, choices }) => {
-    const words = [...commands, ...flags].map(({ text }) => text)
-    return `    '${path}') words='${[...words, ...choices].join(' ')}' ;;`
+  const caseBranches = completions.map(({ commandPath, subcommands, flags, argumentChoices }) => {
+    const words = [...subcommands, ...flags].map(({ text }) => text)
+    return `    '${commandPath}') words='${[...words, ...argumentChoices].join(' ')}' ;;`
   })
   const flagValueBranches = [...choicesByFlag(completions)].map(
     ([flag, values]) =>
@@ -136,8 +138,8 @@ function zshScript(completions: readonly CommandCompletions[]): string {
       .map(({ text, description }) => quoteForShell(`${text}:${description.replaceAll(':', '\\:')}`))
       .join(' ')
   const caseBranches = completions.map(
-    ({ path, commands, flags, choices }) =>
-      `    '${path}') commands=(${formatDescribedWords(commands)}${choices.join(' ')}) flags=(${formatDescribedWords(flags)}) ;;`,
+    ({ commandPath, subcommands, flags, argumentChoices }) =>
+      `    '${commandPath}') commands=(${formatDescribedWords(subcommands)}${argumentChoices.join(' ')}) flags=(${formatDescribedWords(flags)}) ;;`,
   )
   const flagValueBranches = [...choicesByFlag(completions)].map(
     ([flag, values]) => `    ${flag}) compadd -- ${values.join(' ')}; return ;;`,
@@ -171,15 +173,15 @@ compdef _trivet trivet
 }
 
 function fishScript(completions: readonly CommandCompletions[]): string {
-  const lines = completions.flatMap(({ path, commands, flags, choices }) => {
-    const completeCommandStart = `complete -c trivet -n '__trivet_at "${path}"'`
-    const hasFixedArguments = commands.length > 0 || choices.length > 0
+  const lines = completions.flatMap(({ commandPath, subcommands, flags, argumentChoices }) => {
+    const completeCommandStart = `complete -c trivet -n '__trivet_at "${commandPath}"'`
+    const hasFixedArguments = subcommands.length > 0 || argumentChoices.length > 0
     return [
-      ...commands.map(
+      ...subcommands.map(
         ({ text, description }) =>
           `${completeCommandStart} -f -a ${text} -d ${quoteForShell(description.replaceAll('\\', '\\\\'))}`,
       ),
-      ...(choices.length > 0 ? [`${completeCommandStart} -f -a '${choices.join(' ')}'`] : []),
+      ...(argumentChoices.length > 0 ? [`${completeCommandStart} -f -a '${argumentChoices.join(' ')}'`] : []),
       ...flags.map(({ text, description, takesValue, choices: values }) => {
         const valueCompletionFlags =
           values.length > 0 ? ` -x -a '${values.join(' ')}'` : takesValue ? ' -r' : ''

@@ -8,7 +8,7 @@ import type { ReadOptions } from '../../sdk/types.ts'
 import { print, ttlArgument, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
-import { parsePoint, pointHelp, resolvePoint } from '../history/point.ts'
+import { historyPointHelp, parseHistoryPoint, resolveHistoryPoint } from '../history/point.ts'
 import { actionLine, confirm, writeLines } from '../history/report.ts'
 import { warn } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
@@ -177,7 +177,7 @@ export function withStoreFlags(command: Command): Command {
 
 export function withReadFlags(command: Command): Command {
   return command
-    .option('--at <point>', `read an earlier state: ${pointHelp}`, parsePoint)
+    .option('--at <point>', `read an earlier state: ${historyPointHelp}`, parseHistoryPoint)
     .addOption(
       new Option('--consistency <level>', 'stale reads the local state of a node, which may be out of date')
         .choices(['linearizable', 'stale'])
@@ -205,7 +205,7 @@ export function withStoreForReading<Options extends ReadingOptions>(
   use: (store: RemoteStore, options: Options) => Promise<void>,
 ): Promise<void> {
   return withClientOf(options, async (client) =>
-    use(client.store(options.store), { ...options, at: await resolvePoint(options.at, client) }),
+    use(client.store(options.store), { ...options, at: await resolveHistoryPoint(options.at, client) }),
   )
 }
 

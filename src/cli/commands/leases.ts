@@ -6,7 +6,7 @@ import type { LeaseDescription } from '../../protocol/leases.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { KeepAlive } from '../../sdk/leases/keep-alive.ts'
 import type { RestLeases } from '../../sdk/transport/leases.ts'
-import { durationArgument, print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
+import { durationArgument, formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { keysText } from '../progress-bar.ts'
@@ -93,7 +93,7 @@ function addReadSubcommands(leaseCommand: Command): void {
     .action((lease: string, options: LeaseOptions) =>
       withClientOf(options, async (client) => {
         const leaseDetails = await client.inspectLease(lease)
-        const keyTable = table(
+        const keyTable = formatTable(
           ['STORE', 'KEY'],
           leaseDetails.keys.map(({ store, key }) => [store, key]),
         )
@@ -124,5 +124,5 @@ function leaseTable(leases: readonly LeaseDescription[]): string {
     expires,
     keyCount,
   ])
-  return table(['ID', 'OWNER', 'TTL', 'EXPIRES', 'KEYS'], rows)
+  return formatTable(['ID', 'OWNER', 'TTL', 'EXPIRES', 'KEYS'], rows)
 }

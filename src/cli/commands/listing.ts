@@ -5,7 +5,7 @@ import type { KeyPage } from '../../protocol/keys.ts'
 import { compileGlob, literalPrefix } from '../../redis/commands/glob.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { print } from '../client/command.ts'
-import { collectRepeatedFlag, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, helpExample, wholeNumberParser } from '../flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { jsonLine, printable } from '../terminal-text.ts'
 import {
@@ -36,7 +36,7 @@ export function addListingCommand(program: Command): void {
       '--match <pattern>',
       'only keys that match as a whole: * is any text, ? one byte, [a-z] one of a set',
     )
-    .option('--limit <number>', 'stop after this many keys', wholeNumber(1, Number.MAX_SAFE_INTEGER))
+    .option('--limit <number>', 'stop after this many keys', wholeNumberParser(1, Number.MAX_SAFE_INTEGER))
     .option('--start <key>', 'start at this key (inclusive)')
     .option('--end <key>', 'stop before this key')
     .option(
@@ -89,16 +89,16 @@ async function countKeys(store: RemoteStore, options: ListingOptions): Promise<v
 
 async function listKeys(store: RemoteStore, options: ListingOptions): Promise<void> {
   let remainingCount = options.limit ?? Number.POSITIVE_INFINITY
-  for await (const fullPage of allPages(store, options)) {
-    const pageNames = keysAndPrefixesOf(fullPage, options)
+  for await (const unfilteredPage of allPages(store, options)) {
+    const pageNames = keysAndPrefixesOf(unfilteredPage, options)
     const names = pageNames.slice(0, remainingCount)
     const shownNames = new Set(names)
     // If `--limit` cuts a page short, omit the page's cursor. Continuing from that cursor would skip the keys
     // that were cut off.
     const page =
       names.length === pageNames.length
-        ? fullPage
-        : { ...filterPage(fullPage, (name) => shownNames.has(name)), cursor: undefined }
+        ? unfilteredPage
+        : { ...filterPage(unfilteredPage, (name) => shownNames.has(name)), cursor: undefined }
     process.stdout.write(
       options.json ? `${jsonLine(page)}\n` : names.map((name) => formatKeyLine(name, options)).join(''),
     )
@@ -135,8 +135,8 @@ async function* matchingPages(
   // listed.
   const prefix =
     delimiter === undefined && patternPrefix.startsWith(givenPrefix) ? patternPrefix : givenPrefix
-  for await (const fullPage of store.pages({ ...query, prefix })) {
-    const page = filterPage(fullPage, (name) => matchesPattern(Buffer.from(name).toString('latin1')))
+  for await (const unfilteredPage of store.pages({ ...query, prefix })) {
+    const page = filterPage(unfilteredPage, (name) => matchesPattern(Buffer.from(name).toString('latin1')))
     if (page.cursor === undefined || keysAndPrefixesOf(page, options).length > 0) yield page
   }
 }

@@ -8,7 +8,7 @@ import { parseDuration } from '../../protocol/duration.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
 import { isTrivetError } from '../../sdk/failures.ts'
-import { durationArgument, withClusterFlags } from '../client/command.ts'
+import { durationArgument, withEndpointAndTokenFlags } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { Supervisor, withSeparatorHint } from '../supervisor.ts'
@@ -34,8 +34,8 @@ const graceFractionOfTtl = 0.1
 const leftoverProcessGraceMs = 10_000
 
 /** Adds `trivet lock`. Calls `setExitStatus` with the exit status of the user's command. */
-export function addLockCommand(program: Command, setExitStatus: (status: number) => void): void {
-  withSeparatorHint(withClusterFlags(program.command('lock')))
+export function addLockCommand(program: Command, setExitStatus: (exitStatus: number) => void): void {
+  withSeparatorHint(withEndpointAndTokenFlags(program.command('lock')))
     .argument('<name>', 'name of the lock')
     .argument('<command...>', 'command to run, after --')
     .option('--store <name>', 'store that holds the lock', 'default')
@@ -70,7 +70,7 @@ async function runWithLock(
 ): Promise<number> {
   const { store, ttl, wait } = options
   const foreground = options.foreground === true
-  const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs, isServer: false })
+  const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs, isCommandAServer: false })
   const { stopRequest } = supervisor
   await using client = connectRemote(await findConnection(options, process.env), { fewWrites: false })
   const holderDescription = `${hostname()}, process ${process.pid}`
@@ -89,9 +89,9 @@ async function runWithLock(
   const env = { ...process.env, TRIVET_LOCK_TOKEN: String(lock.token) }
   const graceMs = toMilliseconds(ttl, 'ttl') * graceFractionOfTtl
   const mayResume = () => !lock.signal.aborted
-  const { status } = await supervisor.run({ env, terminationRequest: lock.signal, graceMs, mayResume })
+  const { exitStatus } = await supervisor.run({ env, terminationRequest: lock.signal, graceMs, mayResume })
   lock.signal.throwIfAborted()
-  return status
+  return exitStatus
 }
 
 /**

@@ -64,7 +64,7 @@ async function logIn(rule: string, options: LoginOptions): Promise<void> {
 async function explainByNode(rule: string, options: LoginOptions): Promise<LoginExplanation> {
   const jwt = await readTokenFile(options.jwtFile)
   using api = new ApiClient(await findConnection(options, process.env))
-  return (await api.administer((admin) => admin.explainLogin(rule, jwt, {}))).result
+  return (await api.callAdminMethod((admin) => admin.explainLogin(rule, jwt, {}))).result
 }
 
 async function explainByFile(name: string, path: string, options: LoginOptions): Promise<LoginExplanation> {

@@ -5,7 +5,7 @@ import type { Command } from 'commander'
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
-import { print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
+import { formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { createProgressBar } from '../progress-bar.ts'
@@ -20,7 +20,7 @@ type AddressOptions = WaitingOptions & {
   readonly readOnly?: true
 }
 
-const checkIntervalMs = 500
+const catchUpPollIntervalMs = 500
 
 /** Adds `trivet member` with the subcommands `list`, `add`, `replace`, `promote` and `remove`. */
 export function addMemberCommands(program: Command): void {
@@ -44,7 +44,7 @@ export function addMemberCommands(program: Command): void {
           http,
           p2p,
         ])
-        print(options, { members }, table(['ID', 'PEER', 'VOTES', 'HTTP', 'P2P'], rows))
+        print(options, { members }, formatTable(['ID', 'PEER', 'VOTES', 'HTTP', 'P2P'], rows))
       }),
     )
 
@@ -149,7 +149,7 @@ async function waitUntilCaughtUp(
   // applied the oldest of these indexes. The newest index would be too strict, because under load a distant
   // replica always lags a little.
   let recentCommitIndexes: readonly number[] = []
-  for (; ; await delay(checkIntervalMs)) {
+  for (; ; await delay(catchUpPollIntervalMs)) {
     const cluster = await clusterIfAvailable(client)
     if (cluster === undefined) continue
     const member = cluster.members.find((one) => (peer === undefined ? one.id === id : one.peer === peer))

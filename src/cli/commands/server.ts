@@ -4,7 +4,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
-import { collectRepeatedFlag, defaultDataDirectory, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, defaultDataDirectory, helpExample, wholeNumberParser } from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import type { InitOptions } from '../server/init.ts'
 import type { LogOutput } from '../server/log.ts'
@@ -81,10 +81,10 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
     .description(
       'Runs a cluster of real node processes on this machine until Ctrl-C. Data is kept between runs.',
     )
-    .option('--nodes <count>', 'number of nodes', wholeNumber(1, 9), 3)
+    .option('--nodes <count>', 'number of nodes', wholeNumberParser(1, 9), 3)
     .option('--data <directory>', 'data directory (default: TRIVET_DATA, else ./data)')
-    .option('--http-port <port>', 'HTTP port of the first node', wholeNumber(1, 65_535), 7001)
-    .option('--p2p-port <port>', 'libp2p port of the first node', wholeNumber(1, 65_535), 7101)
+    .option('--http-port <port>', 'HTTP port of the first node', wholeNumberParser(1, 65_535), 7001)
+    .option('--p2p-port <port>', 'libp2p port of the first node', wholeNumberParser(1, 65_535), 7101)
     .option(
       '--host <address>',
       'address for HTTP to listen on, without TLS; use 0.0.0.0 in a container',
@@ -99,14 +99,14 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
     .option(
       '--redis-port <port>',
       'also serve the Redis protocol, starting at this port',
-      wholeNumber(1, 65_535),
+      wholeNumberParser(1, 65_535),
     )
     .option(
       '--cors <origin>',
       'let pages of this origin call the API, also in later runs; may be repeated',
       collectOrigin,
     )
-    .option('--threads <count>', threadsHelp, wholeNumber(0, 64))
+    .option('--threads <count>', threadsHelp, wholeNumberParser(0, 64))
     .addHelpText('after', helpExample('dev --nodes 1 --key-value greeting=hello'))
     .action(async (flags: DevFlags, command: Command) => {
       const { dev } = await import('../dev/dev.ts')
@@ -163,7 +163,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
       'serve the Redis protocol at this address (default: from the file)',
       parseHostAndPort,
     )
-    .option('--threads <count>', threadsHelp, wholeNumber(0, 64))
+    .option('--threads <count>', threadsHelp, wholeNumberParser(0, 64))
     .addHelpText('after', helpExample('start --config cluster.yml --node n1'))
     .action(async (flags: StartFlags, command: Command) => {
       const config = flags.config ?? environmentVariable('TRIVET_CONFIG')
@@ -226,8 +226,8 @@ function addInitCommand(program: Command): void {
     .argument('<node=machine...>', 'each node with the name or IP address of its machine')
     .option('--directory <path>', 'output directory', './cluster')
     .option('--cluster <name>', 'the name of the cluster', 'trivet')
-    .option('--http-port <port>', 'HTTP port of every node', wholeNumber(1, 65_535), 7001)
-    .option('--p2p-port <port>', 'libp2p port of every node', wholeNumber(1, 65_535), 7101)
+    .option('--http-port <port>', 'HTTP port of every node', wholeNumberParser(1, 65_535), 7001)
+    .option('--p2p-port <port>', 'libp2p port of every node', wholeNumberParser(1, 65_535), 7101)
     .option('--tls', 'HTTPS, with tls.crt and tls.key beside the configuration file on each machine', false)
     .addOption(
       new Option('--insecure-beyond-loopback', 'HTTP without TLS, if a proxy or mesh adds it')

@@ -5,7 +5,7 @@ import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
 import type { StoreChanges } from '../../sdk/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
-import { durationArgument, table } from '../client/command.ts'
+import { durationArgument, formatTable } from '../client/command.ts'
 import { confirm } from '../history/report.ts'
 import { bytesText } from '../progress-bar.ts'
 
@@ -60,8 +60,9 @@ export function tableWithSettings<Row extends SettingsDescription>(
   rows: readonly Row[],
   cellsOf: (row: Row) => readonly TableCell[],
 ): string {
-  if (rows.flatMap(settingCells).every((cell) => cell === undefined)) return table(titles, rows.map(cellsOf))
-  return table(
+  if (rows.flatMap(settingCells).every((cell) => cell === undefined))
+    return formatTable(titles, rows.map(cellsOf))
+  return formatTable(
     [...titles, 'HISTORY', 'MAX KEYS', 'MAX SIZE'],
     rows.map((row) => [...cellsOf(row), ...settingCells(row)]),
   )

@@ -40,15 +40,15 @@ export function upgradeNotes(
     )
   if (upgrade === undefined) return []
   if (upgrade.wayBack !== 'closed') return unfinishedUpgradeNotes(upgrade)
-  const omitsNoDowngradeNote = hasFindings || upgrade.neverUpgraded === true
-  return omitsNoDowngradeNote && upgrade.withSetting.length === 0 ? [] : finishedUpgradeNotes(upgrade)
+  const skipsClosedDowngradeNote = hasFindings || upgrade.neverUpgraded === true
+  return skipsClosedDowngradeNote && upgrade.withSetting.length === 0 ? [] : finishedUpgradeNotes(upgrade)
 }
 
 function finishedUpgradeNotes({ commandVersion, withSetting }: UpgradeDescription): string[] {
-  const noDowngradeNote = `The way back to ${releaseOf(commandVersion - 1)} is closed: the cluster uses command version ${commandVersion}.`
-  if (withSetting.length === 0) return [noDowngradeNote]
+  const closedDowngradeNote = `The way back to ${releaseOf(commandVersion - 1)} is closed: the cluster uses command version ${commandVersion}.`
+  if (withSetting.length === 0) return [closedDowngradeNote]
   return [
-    noDowngradeNote,
+    closedDowngradeNote,
     `--hold-upgrade on ${withSetting.join(', ')} does not reopen it, and will hold the next upgrade.`,
   ]
 }

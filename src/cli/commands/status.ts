@@ -7,7 +7,7 @@ import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/duration.ts'
-import { table } from '../client/command.ts'
+import { formatTable } from '../client/command.ts'
 import type { ClusterAccess } from '../client/connection.ts'
 import { probeReadiness } from '../readiness-probe.ts'
 
@@ -204,7 +204,7 @@ const memberColumns: readonly (readonly [
 /** Formats the human-readable status: one summary line and a table of the members. */
 export function statusText(cluster: ClusterDescription): string {
   const rows = cluster.members.map((member) => memberColumns.map(([, cell]) => cell(member)))
-  const memberTable = table(
+  const memberTable = formatTable(
     memberColumns.map(([title]) => title),
     rows,
   )

@@ -33,7 +33,7 @@ export function addStoreCommands(program: Command): void {
     .addHelpText('after', helpExample('store list'))
     .action(async (options: StoreOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { result, body } = await api.administer((admin) => admin.stores({}))
+      const { result, body } = await api.callAdminMethod((admin) => admin.stores({}))
       print(options, body, storeTable(result))
     })
 
@@ -45,7 +45,7 @@ export function addStoreCommands(program: Command): void {
     .addHelpText('after', helpExample('store create sessions --ttl 1h --max-value-bytes 65536'))
     .action(async (name: string, options: CreateOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.createStore({ ...options, name }, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.createStore({ ...options, name }, {}))
       print(options, body, `${name} is created`)
     })
 
@@ -58,7 +58,7 @@ export function addStoreCommands(program: Command): void {
       const settingChanges = settingChangesOf(command)
       await confirmTurningOffHistory(command, name)
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.updateStore(name, settingChanges, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.updateStore(name, settingChanges, {}))
       print(options, body, `${name} is updated`)
     })
 
@@ -69,7 +69,7 @@ export function addStoreCommands(program: Command): void {
     .addHelpText('after', helpExample('store drop sessions'))
     .action(async (name: string, options: StoreOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.dropStore(name, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.dropStore(name, {}))
       print(options, body, `${name} is dropped`)
     })
 }

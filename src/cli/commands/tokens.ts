@@ -6,8 +6,8 @@ import { decodeText } from '../../node/config/text-bytes.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
 import type { TokenDescription } from '../../protocol/tokens.ts'
 import type { MintedToken, NewGrant, NewPrincipal } from '../../sdk/administration.ts'
-import { ApiClient, type Body } from '../client/api-requests.ts'
-import { connectionOf, durationArgument, print, table, withConnectionFlags } from '../client/command.ts'
+import { ApiClient, type JsonBody } from '../client/api-requests.ts'
+import { connectionOf, durationArgument, formatTable, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
@@ -62,9 +62,9 @@ export function addTokenCommands(program: Command): void {
     .addHelpText('after', helpExample('token list'))
     .action(async (options: TokenOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { result, body } = await api.administer((admin) => admin.tokens({}))
+      const { result, body } = await api.callAdminMethod((admin) => admin.tokens({}))
       const rows = result.map(tokenTableRowOf)
-      print(options, body, table(['NAME', 'PRINCIPAL', 'GRANTS', 'EXPIRES'], rows))
+      print(options, body, formatTable(['NAME', 'PRINCIPAL', 'GRANTS', 'EXPIRES'], rows))
     })
 
   addCreateCommand(tokenCommand)
@@ -77,7 +77,7 @@ export function addTokenCommands(program: Command): void {
     .addHelpText('after', helpExample('token revoke cart'))
     .action(async (name: string, options: TokenOptions) => {
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.revokeToken(name, {}))
+      const { body } = await api.callAdminMethod((admin) => admin.revokeToken(name, {}))
       print(options, body, `${name} is revoked`)
     })
 
@@ -106,7 +106,7 @@ function addRotateCommand(tokenCommand: Command): void {
         command.error('error: give either the name of a token or --self', { exitCode: 2 })
       using api = new ApiClient(await connectionOf(options))
       const name = givenName ?? (await api.me()).principal.name
-      const { result, body } = await api.administer((admin) => admin.rotateToken(name, { overlap, ttl }))
+      const { result, body } = await api.callAdminMethod((admin) => admin.rotateToken(name, { overlap, ttl }))
       await outputSecret(options, body, result)
       // The expiry goes to standard error, because shell scripts read the secret from standard output.
       if (options.json !== true && (result.tokenExpires ?? ttl) !== undefined)
@@ -155,7 +155,7 @@ function addUpdateCommand(tokenCommand: Command): void {
       const tokenChanges = hasGrants
         ? { ...permissionsOf({ ...options, store }), ttl }
         : { ttl: ttl ?? 'none' }
-      const { result, body } = await api.administer((admin) => admin.updateToken(name, tokenChanges, {}))
+      const { result, body } = await api.callAdminMethod((admin) => admin.updateToken(name, tokenChanges, {}))
       print(options, body, `${name} is updated\n${expiryText(name, result.expires)}`)
     })
 }
@@ -204,7 +204,7 @@ function addCreateCommand(tokenCommand: Command): void {
       using api = new ApiClient(await connectionOf(options))
       if (manifest !== undefined) await warnOfMissingStores(api, store ?? [])
       const request = { name, ...principalOf({ ...options, store }), ttl, secret }
-      const { result, body } = await api.administer((admin) => admin.mintToken(request, {}))
+      const { result, body } = await api.callAdminMethod((admin) => admin.mintToken(request, {}))
       // Take the secret from the SDK's result instead of the response body. The response to a retried request
       // has no secret, but the SDK still knows it.
       if (secret === undefined) await outputSecret(options, { ...body, ...result }, result)
@@ -261,7 +261,7 @@ function permissionsOf({
  * Warns about each store that does not exist yet. The token can open such a store as soon as it is created.
  */
 async function warnOfMissingStores(api: ApiClient, stores: readonly string[]): Promise<void> {
-  const { result } = await api.administer((admin) => admin.stores({}))
+  const { result } = await api.callAdminMethod((admin) => admin.stores({}))
   const existingStores = new Set(result.map(({ name }) => name))
   for (const name of stores) {
     if (existingStores.has(name)) continue
@@ -281,7 +281,7 @@ async function secretFromInput(): Promise<string> {
  */
 async function outputSecret(
   options: SecretOptions,
-  response: Body,
+  response: JsonBody,
   { name, secret }: MintedToken,
 ): Promise<void> {
   const { secretFile } = options

@@ -6,9 +6,9 @@ import { countLimits, type KeyCount, unlistedSizeOf } from '../../protocol/level
 import type { Me } from '../../protocol/tokens.ts'
 import { type ClusterUsage, usageRows } from '../../protocol/usage.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
-import { print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
+import { formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { collectRepeatedFlag, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, helpExample, wholeNumberParser } from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText } from '../progress-bar.ts'
@@ -37,7 +37,7 @@ export function addUsageCommand(program: Command): void {
     .option(
       '--limit <number>',
       'maximum number of prefixes of each store, and of tokens',
-      wholeNumber(1, countLimits.prefixes),
+      wholeNumberParser(1, countLimits.prefixes),
       20,
     )
     .addOption(new Option('--only <part>', 'show only one of the two tables').choices(['size', 'load']))
@@ -103,7 +103,7 @@ function sizeTable(sizes: readonly (StorePrefix & KeyCount)[]): string {
     ]
     return prefixSizes.map(({ prefix, count, bytes }) => [store, prefix, count, bytesText(bytes)])
   })
-  return table(['STORE', 'PREFIX', 'KEYS', 'SIZE'], rows)
+  return formatTable(['STORE', 'PREFIX', 'KEYS', 'SIZE'], rows)
 }
 
 function loadTable(load: ClusterUsage): string {
@@ -116,7 +116,7 @@ function loadTable(load: ClusterUsage): string {
     total.reads,
     total.writes,
   ])
-  const text = table(
+  const text = formatTable(
     ['TOKEN', 'READS/S', 'WRITES/S', 'READ/S', 'WRITTEN/S', 'TOTAL READS', 'TOTAL WRITES'],
     rows,
   )

@@ -39,17 +39,17 @@ type PendingWrite = { readonly entry: Entry; readonly result: KeyResult; readonl
  * The most keys in one transaction. A move needs three operations per key, and a transaction has at most
  * 1,000.
  */
-const maxGroupKeys = 250
+const maxKeysPerTransaction = 250
 /** The most bytes in one transaction: half of the default limit for a request body. */
-const maxGroupBytes = 4 * 1024 * 1024
+const maxBytesPerTransaction = 4 * 1024 * 1024
 /** The most attempts for a single key that other clients keep writing. */
-const maxAttempts = 20
+const maxAttemptsPerKey = 20
 
 export class Copier {
   readonly job: CopyJob
   readonly #client: RemoteClient
-  readonly #source: RemoteStore
-  readonly #target: RemoteStore
+  readonly #sourceStore: RemoteStore
+  readonly #targetStore: RemoteStore
   readonly #targetDescription: StoreDescription
   /** The revision at which the latest listing of the source began. */
   #listingRevision = 0
@@ -79,8 +79,8 @@ export class Copier {
   private constructor(job: CopyJob, client: RemoteClient, targetDescription: StoreDescription) {
     this.job = job
     this.#client = client
-    this.#source = client.store(job.source.store)
-    this.#target = client.store(job.target.store)
+    this.#sourceStore = client.store(job.source.store)
+    this.#targetStore = client.store(job.target.store)
     this.#targetDescription = targetDescription
   }
 
@@ -92,12 +92,12 @@ export class Copier {
     const { job } = this
     // If the token may read only part of the store, the cluster does not report the store's usage. The quota
     // check then counts only the keys of this job.
-    const { keys = 0, bytes: groupBytes = 0, maxKeys, maxBytes } = this.#targetDescription
-    const usage = { keys, bytes: groupBytes, maxKeys, maxBytes }
+    const { keys = 0, bytes: storeBytes = 0, maxKeys, maxBytes } = this.#targetDescription
+    const usage = { keys, bytes: storeBytes, maxKeys, maxBytes }
     const isMoveWithinStore = job.verb === 'move' && job.source.store === job.target.store
     let totalGrowth = noGrowth
-    for await (const group of this.#listSourceGroups()) {
-      const keysWithDecisions = await this.#decideKeys(group, (key) => this.#source.get(key))
+    for await (const group of this.#listSourceKeysInGroups()) {
+      const keysWithDecisions = await this.#decideKeys(group, (key) => this.#sourceStore.get(key))
       yield keysWithDecisions.map(({ source, target, result }) => {
         if (result.action === 'skip') return result
         const targetGrowth = growthOf(Buffer.byteLength(result.to), {
@@ -122,7 +122,8 @@ export class Copier {
    * no result.
    */
   async *run(): AsyncGenerator<readonly KeyResult[]> {
-    for await (const group of this.#listSourceGroups()) yield* this.#transfer(group.map(({ key }) => key))
+    for await (const group of this.#listSourceKeysInGroups())
+      yield* this.#transfer(group.map(({ key }) => key))
   }
 
   /**
@@ -132,21 +133,21 @@ export class Copier {
   async countLeftBehind(): Promise<number> {
     const listingRevision = this.#listingRevision
     let leftBehindCount = 0
-    for await (const group of this.#listSourceGroups())
+    for await (const group of this.#listSourceKeysInGroups())
       leftBehindCount += group.filter(({ revision, leased }) => revision > listingRevision && !leased).length
     return leftBehindCount
   }
 
-  async *#listSourceGroups(): AsyncGenerator<readonly KeyMetadata[]> {
+  async *#listSourceKeysInGroups(): AsyncGenerator<readonly KeyMetadata[]> {
     const { source, target, isPrefix } = this.job
     if (!isPrefix) {
-      const [metadata] = await Array.fromAsync(readMetadata(this.#source, source.key, [source.key]))
+      const [metadata] = await Array.fromAsync(readMetadata(this.#sourceStore, source.key, [source.key]))
       if (metadata === undefined) throw missingKeyError(source.key, source.store)
       yield [metadata]
       return
     }
     let isFirstPage = true
-    for await (const page of this.#source.pages({ prefix: source.key })) {
+    for await (const page of this.#sourceStore.pages({ prefix: source.key })) {
       if (isFirstPage) this.#listingRevision = page.revision
       isFirstPage = false
       let group: KeyMetadata[] = []
@@ -155,7 +156,10 @@ export class Copier {
         // Estimate how many bytes this key adds to the transaction. The key's name counts five times, because
         // a move repeats it in two conditions and three operations.
         const addedBytes = metadata.size + 5 * Buffer.byteLength(target.key + metadata.key)
-        if (group.length === maxGroupKeys || (group.length > 0 && groupBytes + addedBytes > maxGroupBytes)) {
+        if (
+          group.length === maxKeysPerTransaction ||
+          (group.length > 0 && groupBytes + addedBytes > maxBytesPerTransaction)
+        ) {
           yield group
           group = []
           groupBytes = 0
@@ -177,7 +181,7 @@ export class Copier {
     const metadataByKey = new Map<string, KeyMetadata | 'invalid-key'>()
     const existenceByIndex = await Promise.all(
       keys.map((key) =>
-        this.#target.exists(key).catch((error: unknown) => {
+        this.#targetStore.exists(key).catch((error: unknown) => {
           if (!(error instanceof TrivetError) || error.code !== 'invalid-key') throw error
           metadataByKey.set(key, error.code)
           return false
@@ -185,7 +189,7 @@ export class Copier {
       ),
     )
     const existingKeys = keys.filter((_, index) => existenceByIndex[index])
-    for await (const metadata of readMetadata(this.#target, this.job.target.key, existingKeys))
+    for await (const metadata of readMetadata(this.#targetStore, this.job.target.key, existingKeys))
       metadataByKey.set(metadata.key, metadata)
     return metadataByKey
   }
@@ -200,7 +204,7 @@ export class Copier {
       const newKey = targetKey(job, source.key)
       const target = targetMetadataByKey.get(newKey)
       const haveEqualValues = async () => {
-        const [value, targetValue] = await Promise.all([readValue(source.key), this.#target.get(newKey)])
+        const [value, targetValue] = await Promise.all([readValue(source.key), this.#targetStore.get(newKey)])
         return value !== undefined && targetValue !== undefined && Buffer.compare(value, targetValue) === 0
       }
       const decision = await decideKeyAction(job, {
@@ -231,7 +235,7 @@ export class Copier {
     else if (keys.length > 1) {
       yield* this.#transfer(keys.slice(0, keys.length >> 1))
       yield* this.#transfer(keys.slice(keys.length >> 1))
-    } else if (attempt < maxAttempts) yield* this.#transfer(keys, attempt + 1)
+    } else if (attempt < maxAttemptsPerKey) yield* this.#transfer(keys, attempt + 1)
     else yield [{ key, to: targetKey(this.job, key), ...skipDecision('changed') }]
   }
 
@@ -240,7 +244,7 @@ export class Copier {
    * written between the read and the transaction.
    */
   async #tryTransfer(keys: readonly string[]): Promise<readonly KeyResult[] | undefined> {
-    const sourceEntries = await Promise.all(keys.map((key) => this.#source.getEntry(key)))
+    const sourceEntries = await Promise.all(keys.map((key) => this.#sourceStore.getEntry(key)))
     const entries = new Map(
       sourceEntries.flatMap((entry) => (entry === undefined ? [] : [[entry.key, entry] as const])),
     )
@@ -262,21 +266,23 @@ export class Copier {
   }
 
   async #commit(pendingWrites: readonly PendingWrite[]): Promise<boolean> {
-    const source = this.#source
-    const target = this.#target
+    const sourceStore = this.#sourceStore
+    const targetStore = this.#targetStore
     const movedEntries = this.job.verb === 'move' ? pendingWrites.map(({ entry }) => entry) : []
     const operations: Operation[] = [
-      ...movedEntries.flatMap(({ key }) => [op.head(source, key), op.delete(source, key)]),
+      ...movedEntries.flatMap(({ key }) => [op.head(sourceStore, key), op.delete(sourceStore, key)]),
       ...pendingWrites
         .filter(({ result }) => result.action !== 'same')
-        .map(({ entry, result }) => op.set(target, result.to, entry.value, contentTypeAndExpiryOf(entry))),
+        .map(({ entry, result }) =>
+          op.set(targetStore, result.to, entry.value, contentTypeAndExpiryOf(entry)),
+        ),
     ]
     const outcome: TransactionOutcome = await this.#client
       .transaction()
-      .if(...movedEntries.map(({ key, revision }) => check.revision(source, key, revision)))
+      .if(...movedEntries.map(({ key, revision }) => check.revision(sourceStore, key, revision)))
       .if(
         ...pendingWrites.map(({ result, targetRevision }) =>
-          check.revision(target, result.to, targetRevision),
+          check.revision(targetStore, result.to, targetRevision),
         ),
       )
       .onSuccess(...operations)
@@ -314,12 +320,12 @@ export class Copier {
     const attributes = contentTypeAndExpiryOf({ contentType: entry.contentType, expires })
     const { contentType: _, ...expiry } = attributes
     const ifRevision = result.action === 'same' ? targetRevision : moveRevision
-    if (await undefinedIfConditionFails(this.#target.touch(result.to, { ...expiry, ifRevision }))) return
+    if (await undefinedIfConditionFails(this.#targetStore.touch(result.to, { ...expiry, ifRevision }))) return
     // The new expiry could not be set, because the target key has been overwritten, has been deleted, or has
     // expired. Only an expired key is written again, because it would still exist with the new expiry.
     if (entry.expires !== undefined && entry.expires.getTime() <= clusterTimeOf(await this.#client.me()))
       await undefinedIfConditionFails(
-        this.#target.set(result.to, entry.value, { ...attributes, ifAbsent: true }),
+        this.#targetStore.set(result.to, entry.value, { ...attributes, ifAbsent: true }),
       )
   }
 }

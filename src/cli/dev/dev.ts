@@ -27,8 +27,8 @@ import { describeExit, mainFile, startArguments, startNode } from './start-node.
 
 /** How long a node may take to stop before it is killed, in milliseconds. */
 const stopTimeoutMs = 20_000
-const pollIntervalMs = 200
-const reportIntervalMs = 5000
+const readinessPollIntervalMs = 200
+const notReadyReportIntervalMs = 5000
 
 type RunOptions = DevOptions & {
   /**
@@ -231,11 +231,11 @@ class DevCluster {
    * prints why nodes are not ready.
    */
   async #waitUntilReady(): Promise<boolean> {
-    let reportAt = performance.now() + reportIntervalMs
+    let nextReportAt = performance.now() + notReadyReportIntervalMs
     const lastReasonByNode = new Map<string, string>()
     while (!this.#isStopping && this.#runningNodes().length > 0) {
-      const isReportDue = performance.now() > reportAt
-      if (isReportDue) reportAt = performance.now() + reportIntervalMs
+      const isReportDue = performance.now() > nextReportAt
+      if (isReportDue) nextReportAt = performance.now() + notReadyReportIntervalMs
       const startingNodes = this.#nodes.filter(({ state }) => state === 'starting')
       if (startingNodes.length === 0) {
         this.#hasBeenReady = true
@@ -252,7 +252,7 @@ class DevCluster {
           }
         }),
       )
-      await sleep(pollIntervalMs)
+      await sleep(readinessPollIntervalMs)
     }
     return false
   }
@@ -335,7 +335,7 @@ class DevCluster {
    */
   async #monitorRestarts(): Promise<void> {
     while (!this.#isStopping && (this.#hasBeenReady || this.#runningNodes().length > 0)) {
-      await sleep(pollIntervalMs)
+      await sleep(readinessPollIntervalMs)
       for (const supervised of this.#nodes) {
         const { node, state } = supervised
         if (state === 'down' && (await notReadyReason(node)) === undefined) {

@@ -65,10 +65,10 @@ export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options
   const { configPath } = devFilesIn(options.data)
   checkRedisPorts(plan, options)
   const changeHint = `change it in ${configPath}`
-  for (const { listenerName, host, port, flag } of portsOf(plan, options.host)) {
+  for (const { listenerName, host, port, portFlag } of portsOf(plan, options.host)) {
     const hints = hasClusterFile
-      ? { port: changeHint, host: changeHint }
-      : { port: `choose others with ${flag}`, host: 'choose another with --host' }
+      ? { portHint: changeHint, hostHint: changeHint }
+      : { portHint: `choose others with ${portFlag}`, hostHint: 'choose another with --host' }
     await checkCanListen({ host, port }, listenerName, hints)
   }
 }

@@ -177,15 +177,22 @@ export function portsOf(
   readonly listenerName: string
   readonly host: string
   readonly port: number
-  readonly flag: string
+  readonly portFlag: string
 }[] {
   return plan.nodes.flatMap((node) => {
     const url = URL.parse(node.http)
     const p2p = tcpAddress(node.p2p)
     const listenHost = plan.hasSeparateListenAddress ? host : (url?.hostname ?? '').replace(/^\[|\]$/g, '')
     return [
-      { listenerName: `HTTP of ${node.id}`, host: listenHost, port: Number(url?.port), flag: '--http-port' },
-      ...(p2p === undefined ? [] : [{ listenerName: `libp2p of ${node.id}`, ...p2p, flag: '--p2p-port' }]),
+      {
+        listenerName: `HTTP of ${node.id}`,
+        host: listenHost,
+        port: Number(url?.port),
+        portFlag: '--http-port',
+      },
+      ...(p2p === undefined
+        ? []
+        : [{ listenerName: `libp2p of ${node.id}`, ...p2p, portFlag: '--p2p-port' }]),
     ]
   })
 }

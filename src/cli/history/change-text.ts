@@ -37,14 +37,18 @@ export function indentedValue({ value, contentType }: Pick<Entry, 'value' | 'con
   return valueLines({ value, contentType, size: value.length }, '').map(indentLine)
 }
 
-type Content = Pick<Entry, 'contentType' | 'expires'> & { readonly value: Uint8Array }
+type ValueWithMetadata = Pick<Entry, 'contentType' | 'expires'> & { readonly value: Uint8Array }
 
 /**
  * Formats a diff as indented lines, to be shown below its key. An undefined argument means that the key is
  * missing on that side.
  */
-export function indentedDiff(before: Content | undefined, after: Content | undefined): string[] {
-  const withSize = (content: Content | undefined) => content && { ...content, size: content.value.length }
+export function indentedDiff(
+  before: ValueWithMetadata | undefined,
+  after: ValueWithMetadata | undefined,
+): string[] {
+  const withSize = (content: ValueWithMetadata | undefined) =>
+    content && { ...content, size: content.value.length }
   return diffLines(withSize(before), withSize(after)).map(indentLine)
 }
 

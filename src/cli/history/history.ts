@@ -9,10 +9,10 @@ import type { HistoryChange, Version } from '../../sdk/history-types.ts'
 import type { Store } from '../../sdk/store.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { helpExample, wholeNumber } from '../flags.ts'
+import { helpExample, wholeNumberParser } from '../flags.ts'
 import { disjointPrefixes, prefixOption } from '../prefixes.ts'
 import { jsonLine, printable } from '../terminal-text.ts'
-import { parsePoint, pointHelp, resolvePoint } from './point.ts'
+import { historyPointHelp, parseHistoryPoint, resolveHistoryPoint } from './point.ts'
 import { confirm, writeLines } from './report.ts'
 
 type StoreFlags = ConnectionOptions & { readonly store: string; readonly json?: true }
@@ -44,11 +44,15 @@ export function addHistoryCommands(program: Command): void {
     .argument('[key]')
     .option('--store <name>', 'store to use', 'default')
     .addOption(prefixOption('all keys with this prefix, instead of one key'))
-    .option('--from <point>', `only changes after this point: ${pointHelp}`, parsePoint)
-    .option('--to <point>', 'only changes up to this point', parsePoint)
+    .option('--from <point>', `only changes after this point: ${historyPointHelp}`, parseHistoryPoint)
+    .option('--to <point>', 'only changes up to this point', parseHistoryPoint)
     .option('--by <token>', 'only changes by the token with this name')
     .option('--include-minted', 'with --by: also changes by the tokens that it has minted')
-    .option('--limit <number>', 'print at most this many changes', wholeNumber(1, Number.MAX_SAFE_INTEGER))
+    .option(
+      '--limit <number>',
+      'print at most this many changes',
+      wholeNumberParser(1, Number.MAX_SAFE_INTEGER),
+    )
     .option('--reverse', 'print the oldest change first')
     .addOption(
       new Option('--deleted', 'only the last change of keys that no longer exist, in key order').conflicts([
@@ -72,8 +76,8 @@ export function addHistoryCommands(program: Command): void {
         command.error('error: a key and --prefix must not be used together', { exitCode: 2 })
       return withClientOf(flags, async (client) => {
         const [from, to] = await Promise.all([
-          resolvePoint(flags.from, client),
-          resolvePoint(flags.to, client),
+          resolveHistoryPoint(flags.from, client),
+          resolveHistoryPoint(flags.to, client),
         ])
         await printHistory(client.store(flags.store), key, {
           ...flags,

@@ -5,13 +5,14 @@ import { parseDuration } from '../../protocol/duration.ts'
 import type { Me } from '../../protocol/tokens.ts'
 import { clusterTimeAgo } from '../../sdk/transport/responses.ts'
 
-export const pointHelp = 'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'
+export const historyPointHelp =
+  'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'
 
 /**
  * Converts a duration to the time that long ago in cluster time. Call it once per command, so that all pages
  * refer to the same point.
  */
-export async function resolvePoint(
+export async function resolveHistoryPoint(
   text: string | undefined,
   client: { me(): Promise<Me> },
 ): Promise<string | undefined> {
@@ -22,9 +23,9 @@ export async function resolvePoint(
 
 /**
  * Parses a point in the history. Returns a revision or a time in the REST API's format, or a duration for
- * `resolvePoint`. The cluster checks that the date exists.
+ * `resolveHistoryPoint`. The cluster checks that the date exists.
  */
-export function parsePoint(text: string): string {
+export function parseHistoryPoint(text: string): string {
   if (parseDuration(text) !== undefined || /^\d+$/.test(text)) return text
   // Also accept the formats of `date --rfc-3339` and `git log --date=iso`.
   const timeMatch =
@@ -37,6 +38,6 @@ export function parsePoint(text: string): string {
   throw new InvalidArgumentError(
     /^\d{4}-\d\d-\d\d|^\d\d?:\d\d/.test(text)
       ? 'The time is ambiguous: it must have a date, a time of day and a zone, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00+01:00.'
-      : `Must be ${pointHelp}.`,
+      : `Must be ${historyPointHelp}.`,
   )
 }

@@ -8,11 +8,11 @@ import { noCounts, writtenKeyCountOf } from '../../sdk/undo/counts.ts'
 import type { RevertOptions, RevertResult } from '../../sdk/undo/types.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { failOnClosedPipe, helpExample, wholeNumber } from '../flags.ts'
+import { failOnClosedPipe, helpExample, wholeNumberParser } from '../flags.ts'
 import { disjointPrefixes, prefixOption } from '../prefixes.ts'
 import { createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../terminal-text.ts'
-import { parsePoint, pointHelp } from './point.ts'
+import { historyPointHelp, parseHistoryPoint } from './point.ts'
 import {
   actionLine,
   addCounts,
@@ -44,13 +44,13 @@ export function addRevertCommand(program: Command): void {
     .addOption(prefixOption('revert the keys with this prefix').conflicts(['key', 'all']))
     .addOption(new Option('--key <key>', 'revert this key').conflicts('all'))
     .option('--all', 'revert the whole store')
-    .requiredOption('--to <point>', pointHelp, parsePoint)
+    .requiredOption('--to <point>', historyPointHelp, parseHistoryPoint)
     .option('--by <token>', 'undo only the changes of the token with this name')
     .option('--include-minted', 'with --by: also those of the tokens that it has minted')
     .option(
       '--as-of <revision>',
       'skip keys that changed after this revision, which a dry run prints',
-      wholeNumber(0, Number.MAX_SAFE_INTEGER),
+      wholeNumberParser(0, Number.MAX_SAFE_INTEGER),
     )
     .option('--include-expired', "also bring back expired values, with the store's default TTL")
     .option('--dry-run', 'list every key that would change, but write nothing')
@@ -141,14 +141,14 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
  * output goes to a file.
  */
 async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Promise<RevertResult> {
-  const countByKind = new Map<string, number>()
+  const countByReasonOrAction = new Map<string, number>()
   let unlistedKeyCount = 0
   const plan = await revertAllPrefixes(store, { ...flags, dryRun: true }, (keys, counts) => {
     for (const keyAction of keys) {
       const reasonOrAction = keyAction.reason ?? keyAction.action
-      const countOfKind = countByKind.get(reasonOrAction) ?? 0
-      countByKind.set(reasonOrAction, countOfKind + 1)
-      if (countOfKind < maxExamples) progress.note(actionLine(keyAction))
+      const earlierCount = countByReasonOrAction.get(reasonOrAction) ?? 0
+      countByReasonOrAction.set(reasonOrAction, earlierCount + 1)
+      if (earlierCount < maxExamples) progress.note(actionLine(keyAction))
       else unlistedKeyCount += 1
     }
     if (unlistedKeyCount > 1000) progress.show(`planned ${keysText(writtenKeyCountOf(counts))}`, undefined)

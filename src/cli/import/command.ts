@@ -9,7 +9,7 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { createProgressBar, keysText } from '../progress-bar.ts'
 import type { ImportOptions, ImportResult } from './import.ts'
-import { formats } from './rows.ts'
+import { importFormats } from './rows.ts'
 
 type Flags = ConnectionOptions & ImportOptions & { readonly json?: true }
 
@@ -20,7 +20,7 @@ export function addImportCommand(program: Command): void {
     .option('--store <name>', 'store to write to (default: "default"; Spin stores keep their names)')
     .option('--from-store <name>', 'read only this store of a Spin database')
     .addOption(
-      new Option('--format <name>', 'format of the source, instead of detecting it').choices(formats),
+      new Option('--format <name>', 'format of the source, instead of detecting it').choices(importFormats),
     )
     .option(
       '--ignore-column <title>',
@@ -42,7 +42,7 @@ export function addImportCommand(program: Command): void {
       const progress = createProgressBar()
       const result = await runImport(source, { api, progress, options }).finally(() => progress.end())
       const { losses, ...counts } = result
-      const { skipped, dropped, firstBinaryKey } = losses
+      const { skippedKeysByReason: skipped, droppedAttributeCounts: dropped, firstBinaryKey } = losses
       // The field `areWords` of the JSON output is always false. It would mean that base64 values look like
       // plain words, but the import refuses such a file. The field remains because shell scripts may read it.
       const body = { ...counts, skipped, dropped, dryRun: options.dryRun === true, areWords: false }
@@ -56,7 +56,7 @@ function formatSummary(
   { keys, expired, kept, overwritten, stores, format, losses }: ImportResult,
   { dryRun }: Flags,
 ): string {
-  const skippedCounts = Object.entries(losses.skipped)
+  const skippedCounts = Object.entries(losses.skippedKeysByReason)
     .sort()
     .map(([reason, count]) => `${count} ${reason}`)
   const setText = `set ${keysText(keys)} in ${stores.join(', ')}`
@@ -66,7 +66,7 @@ function formatSummary(
     ...(expired > 0 ? [`${expired} had expired and were left out`] : []),
     ...(kept > 0 ? [`kept ${keysText(kept)} that already existed`] : []),
     ...(skippedCounts.length > 0 ? [`skipped: ${skippedCounts.join(', ')}`] : []),
-    ...Object.entries(losses.dropped).map(
+    ...Object.entries(losses.droppedAttributeCounts).map(
       ([attribute, count]) => `dropped the ${attribute} of ${keysText(count)}`,
     ),
   ].join('; ')

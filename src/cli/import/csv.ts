@@ -19,28 +19,28 @@ type CsvDialect = {
   /** The delimiter. It includes a trailing space if the header has one, as in `key, value`. */
   readonly delimiter: string
   /** Whether the first line declares the delimiter, like Excel's `sep=;`. */
-  readonly hasSepLine: boolean
+  readonly hasDelimiterDeclaration: boolean
   /** Whether a lone carriage return ends a line. Otherwise it counts as data. */
-  readonly hasCrLines: boolean
+  readonly endsLinesWithCr: boolean
 }
 
 type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
 
 /**
- * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `firstText` is the beginning
+ * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `leadingText` is the beginning
  * of the same file, from which the delimiter and the line ends are detected.
  */
 export async function* csvRows(
   chunks: AsyncIterable<Buffer>,
-  firstText: string,
+  leadingText: string,
   ignoredTitles: readonly string[] = [],
 ): AsyncGenerator<readonly ImportRow[]> {
-  const dialect = detectDialect(firstText)
+  const dialect = detectDialect(leadingText)
   let header: CsvHeader | undefined
   for await (const records of csvRecords(chunks, dialect)) {
     const rows: ImportRow[] = []
     for (const record of records) {
-      if (isBlank(record) || (dialect.hasSepLine && record.line === 1)) continue
+      if (isBlank(record) || (dialect.hasDelimiterDeclaration && record.line === 1)) continue
       if (header === undefined) header = readHeader(record, ignoredTitles)
       else rows.push(readRow(record, header, dialect))
     }
@@ -48,23 +48,23 @@ export async function* csvRows(
   }
 }
 
-function detectDialect(firstText: string): CsvDialect {
-  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(firstText)?.[1]
+function detectDialect(leadingText: string): CsvDialect {
+  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(leadingText)?.[1]
   return {
-    delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(firstText.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
-    hasSepLine: declaredDelimiter !== undefined,
-    hasCrLines: /^[^\r\n]*\r(?!\n)/.test(firstText),
+    delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(leadingText.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
+    hasDelimiterDeclaration: declaredDelimiter !== undefined,
+    endsLinesWithCr: /^[^\r\n]*\r(?!\n)/.test(leadingText),
   }
 }
 
 async function* csvRecords(
   chunks: AsyncIterable<Buffer>,
-  { delimiter, hasCrLines }: CsvDialect,
+  { delimiter, endsLinesWithCr }: CsvDialect,
 ): AsyncGenerator<readonly CsvRecord[]> {
   const parsedRecords: (readonly string[])[] = []
   const parser = new Parser({
     delimiter: [...new Set([delimiter, delimiter.charAt(0)])],
-    record_delimiter: ['\r\n', '\n', ...(hasCrLines ? ['\r'] : [])],
+    record_delimiter: ['\r\n', '\n', ...(endsLinesWithCr ? ['\r'] : [])],
     // Parse as latin1, which gives one character for each byte. Parsing as UTF-8 would silently replace
     // invalid bytes. `decodeCell` later checks each cell and decodes it as UTF-8.
     encoding: 'latin1',
@@ -76,7 +76,7 @@ async function* csvRecords(
   })
   const parseFailure = finished(parser.resume()).catch((error: unknown) => error)
   // This module counts lines itself, because the parser counts a CRLF within quotes as two lines.
-  const lineEndPattern = hasCrLines ? /\r\n?|\n/g : /\n/g
+  const lineEndPattern = endsLinesWithCr ? /\r\n?|\n/g : /\n/g
   let line = 1
   const takeRecords = (): readonly CsvRecord[] =>
     parsedRecords.splice(0).map((cells) => {

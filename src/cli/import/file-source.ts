@@ -7,13 +7,13 @@ import { jsonSource } from './json.ts'
 import {
   type ClusterClock,
   encodingError,
-  type Format,
+  type ImportFormat,
   type ImportLosses,
   type ImportSource,
 } from './rows.ts'
 
 export type SourceOptions = {
-  readonly format?: Format | undefined
+  readonly format?: ImportFormat | undefined
   readonly store?: string | undefined
   readonly fromStore?: string | undefined
   readonly ignoreColumn?: readonly string[] | undefined
@@ -60,7 +60,7 @@ export async function fileSource(
   if (format === 'redis')
     throw new Error('With --format redis the source must be a URL such as redis://127.0.0.1:6379.')
   const rawInput = await peekAtStart(input.read())
-  const magicBytesText = rawInput.head.toString('latin1', 0, 32)
+  const magicBytesText = rawInput.firstBytes.toString('latin1', 0, 32)
   const advice = unsupportedFiles.find(([offset, magic]) => magicBytesText.startsWith(magic, offset))?.[2]
   if (advice !== undefined) throw new Error(`The file is ${advice}.`)
   if (format === 'spin' || magicBytesText.startsWith('SQLite format 3\0')) {
@@ -70,18 +70,18 @@ export async function fileSource(
     const { spinRows } = await import('./spin.ts')
     return { format: 'spin', rows: spinRows({ ...input, ...rawInput }, options, losses) }
   }
-  const { head, chunks } = await peekAtStart(withoutByteOrderMark(convertToUtf8(rawInput.chunks)))
-  const firstText = head.toString('utf8', 0, peekBytes)
+  const { firstBytes, chunks } = await peekAtStart(withoutByteOrderMark(convertToUtf8(rawInput.chunks)))
+  const leadingText = firstBytes.toString('utf8', 0, peekBytes)
   // UTF-16 without a byte order mark has null bytes.
-  if (firstText.slice(0, 4).includes('\0')) throw encodingError('line 1')
+  if (leadingText.slice(0, 4).includes('\0')) throw encodingError('line 1')
   // Refuse empty input, because that is what a failed command before the pipe produces, and it must not look
   // like a successful import.
-  if (head.length < peekBytes && firstText.trim() === '' && format !== 'ndjson')
+  if (firstBytes.length < peekBytes && leadingText.trim() === '' && format !== 'ndjson')
     throw new Error(
       'The input is empty: check the command that wrote it, or use --format ndjson to allow that.',
     )
-  if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(firstText)))
-    return { format: 'csv', rows: csvRows(chunks, firstText, options.ignoreColumn) }
+  if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(leadingText)))
+    return { format: 'csv', rows: csvRows(chunks, leadingText, options.ignoreColumn) }
   return jsonSource(chunks, format, losses, now)
 }
 
@@ -91,13 +91,13 @@ export async function fileSource(
  */
 async function peekAtStart(
   stream: AsyncIterable<Buffer>,
-): Promise<{ readonly head: Buffer; readonly chunks: AsyncIterable<Buffer> }> {
+): Promise<{ readonly firstBytes: Buffer; readonly chunks: AsyncIterable<Buffer> }> {
   let peekedBytes = 0
   const peekedStream = await peek(stream, (chunk) => {
     peekedBytes += chunk.length
     return peekedBytes >= peekBytes
   })
-  return { head: Buffer.concat(peekedStream.peekedItems), chunks: peekedStream.wholeStream }
+  return { firstBytes: Buffer.concat(peekedStream.peekedItems), chunks: peekedStream.wholeStream }
 }
 
 /** Removes the UTF-8 byte order mark. `convertToUtf8` never splits the mark over two chunks. */

@@ -9,14 +9,20 @@ import type { ApiClient } from '../client/api-requests.ts'
 import { type Input, openInput } from '../input.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
 import { fileSource, type SourceOptions } from './file-source.ts'
-import { type ImportPosition, Journal } from './journal.ts'
-import { type ClusterClock, type Format, ImportLosses, type ImportRow, type ImportSource } from './rows.ts'
+import { type ImportPosition, ResumeJournal } from './journal.ts'
+import {
+  type ClusterClock,
+  type ImportFormat,
+  ImportLosses,
+  type ImportRow,
+  type ImportSource,
+} from './rows.ts'
 import { ImportTarget, type TargetOptions } from './target.ts'
 
 export type ImportOptions = SourceOptions & TargetOptions
 
 export type ImportResult = Omit<ImportPosition, 'location'> & {
-  readonly format: Format
+  readonly format: ImportFormat
   readonly stores: readonly string[]
   /** How many of the keys that this run has set existed before. */
   readonly overwritten: number
@@ -37,7 +43,7 @@ export async function runImport(sourceName: string, context: ImportContext): Pro
   const { api, options } = context
   const input = /^[a-z]+:\/\//i.test(sourceName) ? sourceName : await openInput(sourceName)
   const target = new ImportTarget(api, options)
-  const isResumableFile = typeof input !== 'string' && input.stats !== undefined && !options.dryRun
+  const isResumableFile = typeof input !== 'string' && input.regularFileStats !== undefined && !options.dryRun
   const journal = isResumableFile ? await journalOf(input, context) : undefined
   const resumePosition = await journal?.read()
   if (resumePosition !== undefined) context.progress.note(`resuming after ${resumePosition.location}`)
@@ -112,16 +118,25 @@ async function openSource(
 }
 
 async function journalOf(
-  { path, stats }: Input,
+  { path, regularFileStats }: Input,
   { api, options, progress }: ImportContext,
-): Promise<Journal | undefined> {
+): Promise<ResumeJournal | undefined> {
   // An SQLite database with a write-ahead log cannot be resumed. The journal recognizes an unchanged source
   // by the size and times of its file, but such a database can change while its main file stays the same.
   if (existsSync(`${path}-wal`)) return undefined
   const { id } = await api.request({ method: 'GET', path: '/v1/cluster', effect: 'none' })
   const { store, fromStore, format, ifAbsent } = options
-  const identity = [id, store, fromStore, format, ifAbsent, stats?.size, stats?.mtimeMs, stats?.ctimeMs]
-  return new Journal(path, identity, (message) => progress.note(message))
+  const importIdentity = [
+    id,
+    store,
+    fromStore,
+    format,
+    ifAbsent,
+    regularFileStats?.size,
+    regularFileStats?.mtimeMs,
+    regularFileStats?.ctimeMs,
+  ]
+  return new ResumeJournal(path, importIdentity, (message) => progress.note(message))
 }
 
 /** Checks every row of the source without writing, and returns the number of rows. */
@@ -141,7 +156,7 @@ async function checkSource(
 
 type CopyRowsOptions = {
   readonly target: ImportTarget
-  readonly journal: Journal | undefined
+  readonly journal: ResumeJournal | undefined
   readonly resumePosition: ImportPosition | undefined
   readonly totalRows: number | undefined
 }

@@ -18,7 +18,7 @@ export type ImportPosition = {
   readonly location: string
 }
 
-export class Journal {
+export class ResumeJournal {
   readonly #path: string
   readonly #identityHash: string
   readonly #warn: (message: string) => void
@@ -28,9 +28,9 @@ export class Journal {
    * `identity` contains everything that must be unchanged for a saved position to stay valid, such as the
    * cluster and the file's size.
    */
-  constructor(file: string, identity: unknown, warn: (message: string) => void) {
+  constructor(file: string, importIdentity: unknown, warn: (message: string) => void) {
     this.#path = `${file}.import`
-    this.#identityHash = createHash('sha256').update(JSON.stringify(identity)).digest('hex')
+    this.#identityHash = createHash('sha256').update(JSON.stringify(importIdentity)).digest('hex')
     this.#warn = warn
   }
 

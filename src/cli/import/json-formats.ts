@@ -6,7 +6,7 @@ import type { JsonRecord } from './json-records.ts'
 import {
   type ClusterClock,
   expiringAt,
-  type Format,
+  type ImportFormat,
   type ImportLosses,
   type KeyToSet,
   parseExpiry,
@@ -14,13 +14,13 @@ import {
   textType,
 } from './rows.ts'
 
-export type JsonFormat = Exclude<Format, 'csv' | 'spin' | 'redis'>
+export type JsonFormat = Exclude<ImportFormat, 'csv' | 'spin' | 'redis'>
 
 type RecordReader = {
   /** Converts one record. Returns undefined for a record that sets no key, such as an end line. */
   readonly read: (record: JsonRecord) => KeyToSet | undefined
   /** Called at the end of the file. Throws if the file is truncated. */
-  readonly end?: () => void
+  readonly checkEndOfFile?: () => void
 }
 
 export const recordReaders: Readonly<
@@ -67,7 +67,7 @@ function exportReader(): RecordReader {
       lastExportedLocation = undefined
       return undefined
     },
-    end: () => {
+    checkEndOfFile: () => {
       if (lastExportedLocation === undefined) return
       throw rowError(
         lastExportedLocation,
@@ -108,22 +108,23 @@ function plainJsonReader(losses: ImportLosses, now: ClusterClock): RecordReader 
 function readPlainExpiry(record: JsonRecord, now: ClusterClock): Pick<KeyToSet, 'ttl' | 'expires'> {
   const ttl = readSeconds(record, 'expiration_ttl')
   // Like Cloudflare, prefer the TTL if a row has both a TTL and an expiry time.
-  const seconds = ttl ?? readSeconds(record, 'expiration')
+  const ttlOrEpochSeconds = ttl ?? readSeconds(record, 'expiration')
   const trivetExpiry = readExpiry(record)
-  if (seconds === undefined) return trivetExpiry
+  if (ttlOrEpochSeconds === undefined) return trivetExpiry
   if (trivetExpiry.ttl !== 'none') throw rowError(record.location, 'has two TTLs, and must have only one')
-  return expiringAt(seconds * 1000 + (ttl === undefined ? 0 : now()))
+  return expiringAt(ttlOrEpochSeconds * 1000 + (ttl === undefined ? 0 : now()))
 }
 
 /**
  * The upper bound for a TTL or timestamp in seconds. A larger number is refused, because it is probably a
  * timestamp in milliseconds.
  */
-const maxSeconds = 1e12
+const maxExpirySeconds = 1e12
 
 function readSeconds(record: JsonRecord, name: string): number | undefined {
   const value = record.fields[name] ?? undefined
-  if (value === undefined || (typeof value === 'number' && value > 0 && value < maxSeconds)) return value
+  if (value === undefined || (typeof value === 'number' && value > 0 && value < maxExpirySeconds))
+    return value
   throw fieldError(record, name, 'a positive number of seconds')
 }
 
@@ -152,8 +153,8 @@ function etcdReader(losses: ImportLosses): RecordReader {
   let keyCount = 0
   return {
     read: (record) => {
-      const { fields, location, origin } = record
-      if (origin === 'envelope' || 'header' in fields) {
+      const { fields, location, containedIn } = record
+      if (containedIn === 'envelope' || 'header' in fields) {
         const totalKeys = fields['count'] ?? keyCount
         if (fields['more'] === true || Number(totalKeys) !== keyCount)
           throw rowError(

@@ -15,7 +15,7 @@ export type JsonRecord = {
    * Where the record is in the file. An etcd export is one object with its keys in the array `kvs`.
    * `envelope` is that object without the array's items, and is emitted after them.
    */
-  readonly origin: 'top' | 'array' | 'kvs' | 'envelope'
+  readonly containedIn: 'top' | 'array' | 'kvs' | 'envelope'
   readonly location: string
   readonly bytes: Buffer
   readonly fields: Readonly<Record<string, unknown>>
@@ -28,7 +28,7 @@ const [openArray, closeArray, openObject, closeObject] = Buffer.from('[]{}')
  * The array `kvs` of an etcd export must begin within this many bytes of the start of its object. etcd writes
  * only a short header before it.
  */
-const maxEnvelopeBytes = 4096
+const maxBytesBeforeKvsArray = 4096
 
 /**
  * Yields the records of a JSON stream, which must be UTF-8 without a byte order mark. Rejects with the line
@@ -40,17 +40,17 @@ export async function* jsonRecords(chunks: AsyncIterable<Buffer>): AsyncGenerato
   splitter.end()
 }
 
-type UnfinishedRecord = Pick<JsonRecord, 'origin' | 'location'> & {
+type UnfinishedRecord = Pick<JsonRecord, 'containedIn' | 'location'> & {
   readonly chunks: Buffer[]
   byteLength: number
 }
 
 type UnfinishedList = {
-  readonly line: number
+  readonly startLine: number
   /**
    * If this list is the `kvs` array of an etcd export: the enclosing object, which continues after the list.
    */
-  readonly envelope: UnfinishedRecord | undefined
+  readonly enclosingObject: UnfinishedRecord | undefined
   itemCount: number
   expectedNext: 'item or end' | 'item' | 'comma or end'
 }
@@ -83,7 +83,7 @@ class RecordSplitter {
       if (record.byteLength > maxLineBytes)
         throw rowError(record.location, `begins a JSON object that must end within ${maxLineBytes} bytes`)
       if (this.#bracketDepth > 0) continue
-      if (this.#currentList?.envelope !== record) records.push(parseRecord(record))
+      if (this.#currentList?.enclosingObject !== record) records.push(parseRecord(record))
       this.#currentRecord = undefined
     }
     return records
@@ -112,14 +112,14 @@ class RecordSplitter {
     if (list === undefined) {
       if (byte === openArray) this.#openList(undefined)
       else if (byte === openObject)
-        this.#currentRecord = { origin: 'top', location: lineLocation, chunks: [], byteLength: 0 }
+        this.#currentRecord = { containedIn: 'top', location: lineLocation, chunks: [], byteLength: 0 }
       else throw rowError(lineLocation, 'must be a JSON object')
     } else if (byte === closeArray) {
       if (list.expectedNext === 'item')
         throw rowError(lineLocation, 'ends an array after a trailing comma, which JSON does not allow')
       this.#currentList = undefined
-      if (list.envelope === undefined) return
-      this.#currentRecord = { ...list.envelope, origin: 'envelope' }
+      if (list.enclosingObject === undefined) return
+      this.#currentRecord = { ...list.enclosingObject, containedIn: 'envelope' }
       this.#bracketDepth = 2
     } else if (list.expectedNext === 'comma or end') {
       if (byte !== comma) throw rowError(lineLocation, `must have a comma or ] after item ${list.itemCount}`)
@@ -127,11 +127,12 @@ class RecordSplitter {
     } else {
       list.itemCount += 1
       list.expectedNext = 'comma or end'
-      const location = this.#line === list.line ? `${lineLocation}, item ${list.itemCount}` : lineLocation
+      const location =
+        this.#line === list.startLine ? `${lineLocation}, item ${list.itemCount}` : lineLocation
       if (byte !== openObject)
         throw rowError(location, 'must be a JSON object such as {"key": "a", "value": "b"}')
       this.#currentRecord = {
-        origin: list.envelope === undefined ? 'array' : 'kvs',
+        containedIn: list.enclosingObject === undefined ? 'array' : 'kvs',
         location,
         chunks: [],
         byteLength: 0,
@@ -139,8 +140,8 @@ class RecordSplitter {
     }
   }
 
-  #openList(envelope: UnfinishedRecord | undefined): void {
-    this.#currentList = { line: this.#line, envelope, itemCount: 0, expectedNext: 'item or end' }
+  #openList(enclosingObject: UnfinishedRecord | undefined): void {
+    this.#currentList = { startLine: this.#line, enclosingObject, itemCount: 0, expectedNext: 'item or end' }
     this.#bracketDepth = 0
   }
 
@@ -172,16 +173,19 @@ class RecordSplitter {
   }
 }
 
-function opensEtcdKvsArray({ origin, chunks, byteLength }: UnfinishedRecord, lastChunk: Buffer): boolean {
-  if (origin !== 'top' || byteLength + lastChunk.length > maxEnvelopeBytes) return false
+function opensEtcdKvsArray(
+  { containedIn, chunks, byteLength }: UnfinishedRecord,
+  lastChunk: Buffer,
+): boolean {
+  if (containedIn !== 'top' || byteLength + lastChunk.length > maxBytesBeforeKvsArray) return false
   return /[{,]\s*"kvs"\s*:\s*$/.test(Buffer.concat([...chunks, lastChunk]).toString())
 }
 
-function parseRecord({ origin, location, chunks }: UnfinishedRecord): JsonRecord {
+function parseRecord({ containedIn, location, chunks }: UnfinishedRecord): JsonRecord {
   const bytes = (chunks.length === 1 ? chunks[0] : undefined) ?? Buffer.concat(chunks)
   if (!isUtf8(bytes)) throw encodingError(location)
   try {
-    return { origin, location, bytes, fields: JSON.parse(bytes.toString()) }
+    return { containedIn, location, bytes, fields: JSON.parse(bytes.toString()) }
   } catch {
     // The parser's message is left out, because it quotes the data, which may be secret.
     throw rowError(

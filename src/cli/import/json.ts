@@ -33,13 +33,13 @@ export async function jsonSource(
   const format = givenFormat ?? detectFormat(firstRecords.flat())
   const reader = recordReaders[format](losses, now)
   async function* rows(): AsyncGenerator<readonly ImportRow[]> {
-    let plainValueCount = 0
-    let firstOrigin: JsonRecord['origin'] | undefined
+    let plainTextValueCount = 0
+    let firstRecordContainedIn: JsonRecord['containedIn'] | undefined
     for await (const records of allRecords) {
       yield records.flatMap((record) => {
-        const { origin, location } = record
-        firstOrigin ??= origin
-        if (origin !== firstOrigin && format !== 'etcd')
+        const { containedIn, location } = record
+        firstRecordContainedIn ??= containedIn
+        if (containedIn !== firstRecordContainedIn && format !== 'etcd')
           throw rowError(location, 'mixes an array with lines of JSON: a file must have only one of them')
         if (givenFormat === undefined && format === 'trivet' && isTextMistakenForBase64(record))
           throw ambiguityError(record)
@@ -51,7 +51,7 @@ export async function jsonSource(
           !isExported &&
           record.fields['value'] &&
           looksLikePlainText(record) &&
-          ++plainValueCount <= maxWarnings
+          ++plainTextValueCount <= maxWarnings
         )
           losses.warnings.push(
             `The "value" in ${location} is read as base64, although it looks like plain text: write "text" instead, or use --format json.`,
@@ -59,9 +59,11 @@ export async function jsonSource(
         return entry === undefined ? [] : [{ entry, location, isExported }]
       })
     }
-    reader.end?.()
-    if (plainValueCount > maxWarnings)
-      losses.warnings.push(`In all, ${plainValueCount} values look like plain text and are read as base64.`)
+    reader.checkEndOfFile?.()
+    if (plainTextValueCount > maxWarnings)
+      losses.warnings.push(
+        `In all, ${plainTextValueCount} values look like plain text and are read as base64.`,
+      )
   }
   return { format, rows: rows() }
 }
@@ -71,7 +73,7 @@ function detectFormat(sampleRecords: readonly JsonRecord[]): JsonFormat {
   if (firstRecord === undefined) return 'json'
   const sampleHasAnyField = (...names: readonly string[]): boolean =>
     sampleRecords.some(({ fields }) => names.some((name) => name in fields))
-  if (firstRecord.origin === 'kvs' || sampleHasAnyField('mod_revision')) {
+  if (firstRecord.containedIn === 'kvs' || sampleHasAnyField('mod_revision')) {
     if (sampleHasAnyField('value')) return 'etcd'
     throw rowError(
       firstRecord.location,
@@ -85,7 +87,7 @@ function detectFormat(sampleRecords: readonly JsonRecord[]): JsonFormat {
   const recordsWithValue = sampleRecords.filter(({ fields }) => 'value' in fields && fields['value'] !== '')
   if (recordsWithValue.some(({ fields }) => typeof fields['value'] !== 'string')) return 'json'
   const isAllBase64 = recordsWithValue.every(({ fields }) => decodeBase64(fields['value']) !== undefined)
-  if (firstRecord.origin === 'array') {
+  if (firstRecord.containedIn === 'array') {
     const recordWithBase64Value = isAllBase64
       ? recordsWithValue.find((record) => !looksLikePlainText(record))
       : undefined

@@ -20,7 +20,7 @@ import {
 const keysPerScan = 1000
 
 /** The maximum size of values in one round trip, unless a single value is larger. */
-const maxGroupBytes = 4 * 1024 * 1024
+const maxValueBytesPerPipeline = 4 * 1024 * 1024
 
 /**
  * Connects to a Redis server as the source of an import. Error messages never contain the URL, because it may
@@ -159,8 +159,8 @@ async function* scanRows(
     const valueSizes = await runPipeline(redis, rawKeys, (pipeline, rawKey) => pipeline.strlen(rawKey))
     const nonStringKeys = rawKeys.filter((_, index) => valueSizes[index] === undefined)
     await countSkippedByType(redis, nonStringKeys, losses)
-    let group: string[] = []
-    let groupBytes = 0
+    let keysToRead: string[] = []
+    let bytesToRead = 0
     for (const [index, rawKey] of rawKeys.entries()) {
       const key = valueSizes[index] === undefined ? undefined : losses.decodeKey(rawKey)
       if (key === undefined) continue
@@ -170,15 +170,15 @@ async function* scanRows(
           keyLocation(key),
           `has ${valueBytes} bytes, and a value must have at most ${maxValueBytes}`,
         )
-      if (groupBytes + valueBytes > maxGroupBytes) {
-        yield await readStrings(redis, group, losses, now())
-        group = []
-        groupBytes = 0
+      if (bytesToRead + valueBytes > maxValueBytesPerPipeline) {
+        yield await readStrings(redis, keysToRead, losses, now())
+        keysToRead = []
+        bytesToRead = 0
       }
-      group.push(key)
-      groupBytes += valueBytes
+      keysToRead.push(key)
+      bytesToRead += valueBytes
     }
-    yield await readStrings(redis, group, losses, now())
+    yield await readStrings(redis, keysToRead, losses, now())
   } while (cursor !== '0')
 }
 

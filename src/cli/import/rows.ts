@@ -6,7 +6,7 @@ import { isUtf8 } from 'node:buffer'
 import { parseDuration, withOneUnit } from '../../protocol/duration.ts'
 import { maxExpiryTime } from '../../store/model/bounds.ts'
 
-export const formats = [
+export const importFormats = [
   'trivet',
   'ndjson',
   'json',
@@ -18,7 +18,7 @@ export const formats = [
   'redis',
 ] as const
 
-export type Format = (typeof formats)[number]
+export type ImportFormat = (typeof importFormats)[number]
 
 export const textType = 'text/plain; charset=utf-8'
 
@@ -50,7 +50,7 @@ export type ClusterClock = () => number
 
 /** One pass over a source. Rows come in groups of bounded size, because one `await` per row would be slow. */
 export type ImportSource = {
-  readonly format: Format
+  readonly format: ImportFormat
   readonly rows: AsyncIterable<readonly ImportRow[]>
   /** The approximate number of rows, if the source knows it. */
   readonly estimatedRowCount?: number
@@ -59,9 +59,9 @@ export type ImportSource = {
 /** Counts the keys and attributes that one pass over a source could not import. */
 export class ImportLosses {
   /** The number of keys that are not imported, by their Redis type or the reason `binary key`. */
-  readonly skipped: Record<string, number> = {}
+  readonly skippedKeysByReason: Record<string, number> = {}
   /** The number of keys that are imported without one of their attributes, by the attribute's name. */
-  readonly dropped: Record<string, number> = {}
+  readonly droppedAttributeCounts: Record<string, number> = {}
   readonly warnings: string[] = []
   #firstBinaryKey: string | undefined
 
@@ -71,11 +71,11 @@ export class ImportLosses {
   }
 
   countSkippedKey(reason: string): void {
-    this.skipped[reason] = (this.skipped[reason] ?? 0) + 1
+    this.skippedKeysByReason[reason] = (this.skippedKeysByReason[reason] ?? 0) + 1
   }
 
   countDroppedAttribute(attribute: 'lease' | 'flags' | 'metadata'): void {
-    this.dropped[attribute] = (this.dropped[attribute] ?? 0) + 1
+    this.droppedAttributeCounts[attribute] = (this.droppedAttributeCounts[attribute] ?? 0) + 1
   }
 
   /**

@@ -17,12 +17,12 @@ type SpinOptions = {
   readonly store?: string | undefined
 }
 
-const maxGroupRows = 1000
-const maxGroupBytes = 1024 * 1024
+const maxRowsPerYield = 1000
+const maxBytesPerYield = 1024 * 1024
 
 /** Whether the header of a database says that it has a write-ahead log. */
-function usesWal(head: Buffer): boolean {
-  return head[18] === 2
+function usesWal(firstBytes: Buffer): boolean {
+  return firstBytes[18] === 2
 }
 
 /**
@@ -30,19 +30,24 @@ function usesWal(head: Buffer): boolean {
  * beginning.
  */
 export async function* spinRows(
-  { path, stats, head, chunks }: Input & { readonly head: Buffer; readonly chunks: AsyncIterable<Buffer> },
+  {
+    path,
+    regularFileStats,
+    firstBytes,
+    chunks,
+  }: Input & { readonly firstBytes: Buffer; readonly chunks: AsyncIterable<Buffer> },
   options: SpinOptions,
   losses: ImportLosses,
 ): AsyncGenerator<readonly ImportRow[]> {
   // Read the database in place if possible, and otherwise from a temporary copy. A pipe must be copied,
   // because SQLite needs a regular file. A database with a write-ahead log in a read-only directory must be
   // copied too, because SQLite creates files next to it even to read it.
-  if (stats !== undefined && (!usesWal(head) || (await isWritable(dirname(path))))) {
+  if (regularFileStats !== undefined && (!usesWal(firstBytes) || (await isWritable(dirname(path))))) {
     for await (const _ of chunks) break // Ending the iteration closes the file.
     yield* readDatabase(path, options, losses)
     return
   }
-  if (stats === undefined && usesWal(head))
+  if (regularFileStats === undefined && usesWal(firstBytes))
     losses.warnings.push(
       'The database has a write-ahead log, which a pipe does not carry, so its latest changes may be missing: name the file instead.',
     )
@@ -50,7 +55,8 @@ export async function* spinRows(
   try {
     const copyPath = join(directory, 'spin.db')
     await writeFile(copyPath, chunks)
-    if (stats !== undefined && existsSync(`${path}-wal`)) await copyFile(`${path}-wal`, `${copyPath}-wal`)
+    if (regularFileStats !== undefined && existsSync(`${path}-wal`))
+      await copyFile(`${path}-wal`, `${copyPath}-wal`)
     yield* readDatabase(copyPath, options, losses)
   } finally {
     await rm(directory, { recursive: true })
@@ -117,7 +123,7 @@ function* readStore(
     'SELECT CAST(key AS BLOB) AS name, CAST(value AS BLOB) AS value FROM spin_key_value WHERE store = ? ORDER BY key',
   )
   let rows: ImportRow[] = []
-  let groupBytes = 0
+  let bufferedRowBytes = 0
   const possibleCounters = { count: 0, first: '' }
   for (const { name: keyBytes, value } of query.iterate(store)) {
     if (!(keyBytes instanceof Uint8Array))
@@ -130,11 +136,11 @@ function* readStore(
       possibleCounters.count += 1
     }
     rows.push({ store, location: keyLocation(key), entry: { key, value, ttl: 'none' } })
-    groupBytes += keyBytes.length + value.length
-    if (rows.length < maxGroupRows && groupBytes < maxGroupBytes) continue
+    bufferedRowBytes += keyBytes.length + value.length
+    if (rows.length < maxRowsPerYield && bufferedRowBytes < maxBytesPerYield) continue
     yield rows
     rows = []
-    groupBytes = 0
+    bufferedRowBytes = 0
   }
   if (possibleCounters.count > 0)
     losses.warnings.push(

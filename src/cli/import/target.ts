@@ -26,7 +26,7 @@ import { isMediaType, storedContentType } from '../../service/input/media-type.t
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import { isName } from '../../store/model/names.ts'
 import { isContentType } from '../../store/model/operations.ts'
-import type { ApiClient, Body } from '../client/api-requests.ts'
+import type { ApiClient, JsonBody } from '../client/api-requests.ts'
 import type { ClusterClock, ImportRow } from './rows.ts'
 
 export type TargetOptions = {
@@ -41,9 +41,9 @@ export type TargetOptions = {
  * because a later row may replace the same key.
  */
 type QuotaForecast = {
-  readonly usage: QuotaUsage
+  readonly usageBeforeImport: QuotaUsage
   readonly valueSizeByKey: Map<string, number>
-  growth: Growth
+  growthSoFar: Growth
 }
 
 /**
@@ -73,7 +73,7 @@ export class ImportTarget {
    * The cached response of `/v1/me`, which describes the token, and the offset of the cluster's time from
    * `performance.now()`.
    */
-  #tokenAndClock: { readonly me: Me; readonly aheadMs: number } | undefined
+  #tokenAndClock: { readonly me: Me; readonly clusterClockOffsetMs: number } | undefined
 
   constructor(api: ApiClient, options: TargetOptions) {
     this.#api = api
@@ -88,8 +88,8 @@ export class ImportTarget {
   }
 
   async clusterClock(): Promise<ClusterClock> {
-    const { aheadMs } = await this.#fetchTokenAndClock()
-    return () => Math.floor(aheadMs + performance.now())
+    const { clusterClockOffsetMs } = await this.#fetchTokenAndClock()
+    return () => Math.floor(clusterClockOffsetMs + performance.now())
   }
 
   /** Returns the rows that have not expired in cluster time. */
@@ -111,10 +111,10 @@ export class ImportTarget {
     await this.#lookUpKeys(rowsUnderQuota, (row, exists) => this.#addToQuotaForecast(row, exists))
   }
 
-  async #fetchTokenAndClock(): Promise<{ readonly me: Me; readonly aheadMs: number }> {
+  async #fetchTokenAndClock(): Promise<{ readonly me: Me; readonly clusterClockOffsetMs: number }> {
     if (this.#tokenAndClock === undefined) {
       const me = await this.#api.me()
-      this.#tokenAndClock = { me, aheadMs: clusterTimeOf(me) - performance.now() }
+      this.#tokenAndClock = { me, clusterClockOffsetMs: clusterTimeOf(me) - performance.now() }
     }
     return this.#tokenAndClock
   }
@@ -161,12 +161,12 @@ export class ImportTarget {
     const previousValueBytes = forecast?.valueSizeByKey.get(key) ?? (exists ? value.length : undefined)
     if (forecast === undefined || (previousValueBytes !== undefined && this.#options.ifAbsent)) return
     const growth = growthOf(Buffer.byteLength(key), { before: previousValueBytes, after: value.length })
-    const exceededQuotaName = exceededQuota(forecast.usage, forecast.growth, growth)
+    const exceededQuotaName = exceededQuota(forecast.usageBeforeImport, forecast.growthSoFar, growth)
     if (exceededQuotaName !== undefined) {
-      const detail = `The store would exceed its quota ${exceededQuotaName} of ${forecast.usage[exceededQuotaName]}: raise it, or delete keys`
+      const detail = `The store would exceed its quota ${exceededQuotaName} of ${forecast.usageBeforeImport[exceededQuotaName]}: raise it, or delete keys`
       throw errorAtRow({ code: 'quota-exceeded', detail }, row)
     }
-    forecast.growth = addGrowth(forecast.growth, growth)
+    forecast.growthSoFar = addGrowth(forecast.growthSoFar, growth)
     if (forecast.valueSizeByKey.size < maxRememberedKeys || forecast.valueSizeByKey.has(key))
       forecast.valueSizeByKey.set(key, value.length)
   }
@@ -176,7 +176,7 @@ export class ImportTarget {
    * which saves the cluster from remembering its outcome. A retry is still safe, because it sets the same
    * values.
    */
-  async #sendBatch(operations: readonly object[]): Promise<readonly Body[]> {
+  async #sendBatch(operations: readonly object[]): Promise<readonly JsonBody[]> {
     const response = await this.#api.request({
       method: 'POST',
       path: '/v1/batch',
@@ -251,9 +251,9 @@ export class ImportTarget {
       }
       if (Object.keys(quotas).length > 0)
         this.#quotaForecasts.set(store, {
-          usage: { ...counts, ...quotas },
+          usageBeforeImport: { ...counts, ...quotas },
           valueSizeByKey: new Map(),
-          growth: noGrowth,
+          growthSoFar: noGrowth,
         })
       return readInteger(body, 'maxValueBytes')
     } catch (error) {
@@ -382,7 +382,7 @@ function needsRestoreRequest({ isExported, entry: { contentType, ttl = 'none' } 
   return !isMediaType(contentType) && isContentType(contentType)
 }
 
-function existedOrErrorOf(result: Body, row: ImportRow): boolean | TrivetError {
+function existedOrErrorOf(result: JsonBody, row: ImportRow): boolean | TrivetError {
   if (Number(result['status']) < 300) return result['exists'] === true || result['created'] === false
   const code = readString(result, 'code')
   if (code === 'condition-failed') return true

@@ -86,8 +86,8 @@ export function resourceFromResponse({
  * versions never expire.
  */
 function expiryOf(token: string): number {
-  const claims = Buffer.from(token.split('.')[1] ?? '', 'base64url').toString()
-  const { exp } = Object(claims === '' ? undefined : JSON.parse(claims))
+  const jwtPayloadJson = Buffer.from(token.split('.')[1] ?? '', 'base64url').toString()
+  const { exp } = Object(jwtPayloadJson === '' ? undefined : JSON.parse(jwtPayloadJson))
   return typeof exp === 'number' ? exp * 1000 : Number.POSITIVE_INFINITY
 }
 

@@ -57,7 +57,7 @@ export const rcloneStorage: BackupStorage = {
     progress.end()
     process.stdout.write(`${keysText(keys)} as of revision ${header.revision}, digest ${digest}\n`)
   },
-  open: async (path) => ({ path, stats: undefined, read: () => runRclone(['cat'], [path]) }),
+  open: async (path) => ({ path, regularFileStats: undefined, read: () => runRclone(['cat'], [path]) }),
   async remove(path) {
     await buffer(runRclone(['deletefile'], [path]))
   },

@@ -29,10 +29,10 @@ export async function activateTokenSecret(
   connection: ClusterAccess,
   { name, secret }: JobToken,
 ): Promise<string | undefined> {
-  const markerName =
-    markerPrefix(name) + createHash('sha256').update(`note ${secret}`).digest('hex').slice(0, 16)
+  const markerTokenName =
+    markerTokenPrefix(name) + createHash('sha256').update(`note ${secret}`).digest('hex').slice(0, 16)
   const tokens = await admin.tokens()
-  const hasMarker = tokens.some((token) => token.name === markerName)
+  const hasMarkerToken = tokens.some((token) => token.name === markerTokenName)
   if (!(await isSecretValid({ ...connection, token: secret }))) {
     const existingPrincipal = tokens.find((token) => token.name === name)?.principal
     if (
@@ -41,8 +41,9 @@ export async function activateTokenSecret(
     )
       return `The token "${name}" is not a ${name} token, so it is not replaced: put the secret of a ${name} token into the key "${name}" of the Secret.`
     const hasEarlierSecrets =
-      existingPrincipal !== undefined || tokens.some((token) => token.name.startsWith(markerPrefix(name)))
-    if (hasMarker || (await mayHaveUnrecordedRevocation(admin, name, hasEarlierSecrets))) {
+      existingPrincipal !== undefined ||
+      tokens.some((token) => token.name.startsWith(markerTokenPrefix(name)))
+    if (hasMarkerToken || (await mayHaveUnrecordedRevocation(admin, name, hasEarlierSecrets))) {
       const tokenSubcommand = existingPrincipal === undefined ? `create ${name} --${name}` : `rotate ${name}`
       return `The key "${name}" of the Secret may hold a rotated or revoked secret, so it stays invalid: put the new secret there, which "trivet token ${tokenSubcommand}" prints.`
     }
@@ -53,15 +54,15 @@ export async function activateTokenSecret(
   // Create the marker, which records that this secret has been valid, only after the token. Suppose that the
   // marker came first, and the job were killed in between. The next job would find an invalid secret with a
   // marker, and mistake it for a revoked secret.
-  if (!hasMarker)
+  if (!hasMarkerToken)
     await admin.mintToken({
-      name: markerName,
-      stores: [{ store: 'default', access: 'read', prefix: markerName }],
+      name: markerTokenName,
+      stores: [{ store: 'default', access: 'read', prefix: markerTokenName }],
     })
   return undefined
 }
 
-function markerPrefix(name: string): string {
+function markerTokenPrefix(name: string): string {
   return `setup-saw-${name}-`
 }
 
@@ -84,7 +85,7 @@ async function mayHaveUnrecordedRevocation(
     if (action === 'restore') return hasAuditGap || wasRotatedOrRevoked
     // An earlier setup job created this marker after it had examined all older audit entries, so the search
     // can stop. A revocation is then possible only if some newer entries are missing from the log.
-    if (action === 'token-create' && String(details['name']).startsWith(markerPrefix(name)))
+    if (action === 'token-create' && String(details['name']).startsWith(markerTokenPrefix(name)))
       return hasAuditGap
     if (details['name'] !== name) continue
     if (wasRotatedOrRevoked && (action === 'token-create' || action === 'token-rotate')) return true
@@ -94,12 +95,12 @@ async function mayHaveUnrecordedRevocation(
 }
 
 async function* auditEntriesNewestFirst(admin: RemoteClient): AsyncGenerator<AuditEntry> {
-  let nextPageBefore: number | undefined
+  let nextPageBeforeId: number | undefined
   do {
-    const page = await admin.audit({ before: nextPageBefore, limit: 1000 })
+    const page = await admin.audit({ before: nextPageBeforeId, limit: 1000 })
     yield* page.entries
-    nextPageBefore = page.next
-  } while (nextPageBefore !== undefined)
+    nextPageBeforeId = page.next
+  } while (nextPageBeforeId !== undefined)
 }
 
 async function isSecretValid(connection: ClusterAccess): Promise<boolean> {

@@ -5,9 +5,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
-import { connectionOf, withClusterFlags } from '../client/command.ts'
+import { connectionOf, withEndpointAndTokenFlags } from '../client/command.ts'
 import { type ConnectionOptions, parseToken } from '../client/connection.ts'
-import { helpExample, wholeNumber } from '../flags.ts'
+import { helpExample, wholeNumberParser } from '../flags.ts'
 import { readIfExists } from '../input.ts'
 import { restore, withProgress } from '../transfer/backup.ts'
 import { createSecret } from './api-server.ts'
@@ -54,7 +54,7 @@ export function addKubernetesCommands(program: Command): void {
       process.stdout.write(wasCreated ? `created the Secret ${name}\n` : `the Secret ${name} exists\n`)
     })
 
-  withClusterFlags(kubernetesCommand.command('setup'), '60s')
+  withEndpointAndTokenFlags(kubernetesCommand.command('setup'), '60s')
     .option('--restore <path>', 'restore this backup, or the newest scheduled backup in this directory')
     .option('--rclone', 'the path is one of rclone, such as s3:bucket/trivet')
     .option('--monitor-token-file <path>', 'give the token "monitor" the secret in this file')
@@ -67,10 +67,10 @@ export function addKubernetesCommands(program: Command): void {
     .addHelpText('after', helpExample('kubernetes setup --restore /backups'))
     .action(runSetupJob)
 
-  withClusterFlags(kubernetesCommand.command('backup'), '60s')
+  withEndpointAndTokenFlags(kubernetesCommand.command('backup'), '60s')
     .argument('<directory>', 'directory of the scheduled backups')
     .option('--rclone', 'the directory is a path of rclone, such as s3:bucket/trivet')
-    .option('--keep <count>', 'number of backups to keep', wholeNumber(1, 100_000), 14)
+    .option('--keep <count>', 'number of backups to keep', wholeNumberParser(1, 100_000), 14)
     .summary('write a scheduled backup')
     .description(
       'Writes a backup named after the time, and verifies it. Then deletes the oldest such backups.',

@@ -43,7 +43,7 @@ export async function preparePod(options: PodOptions): Promise<StartPod> {
   // Give a new node a random peer key if it will join an existing cluster. A node without a key uses its
   // bootstrap key, which is derived from the cluster's secret. That key is meant for the initial members, and
   // a later node would have to exit to replace it.
-  if (hasNoPeerKey && (!isVoter || (await isReady(serviceUrlOf(options))))) await loadPeerKey(data)
+  if (hasNoPeerKey && (!isVoter || (await isNodeReady(serviceUrlOf(options))))) await loadPeerKey(data)
   return (runningNode) => startPod({ ...options, ...runningNode })
 }
 
@@ -57,7 +57,7 @@ async function startPod(options: PodOptions & RunningNode): Promise<() => Promis
     desiredPodCountOf,
     hasPod,
     isNamespaceDeleted,
-    isReady,
+    isNodeReady,
     getAdminClient: async () => {
       adminClient ??= await connectAdmin(serviceUrlOf(options))
       return adminClient
@@ -93,7 +93,7 @@ async function connectAdmin(endpoint: string): Promise<AdminClient> {
  * Probes `/readyz` like the kubelet does. It sends no secret and checks no certificate, so it also works
  * while TLS is being switched on.
  */
-async function isReady(address: string): Promise<boolean> {
+async function isNodeReady(address: string): Promise<boolean> {
   const response = await httpGet(new URL('/readyz', address), { rejectUnauthorized: false }).catch(
     () => undefined,
   )

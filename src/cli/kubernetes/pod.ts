@@ -45,7 +45,7 @@ export type PodDependencies = {
    */
   readonly isNamespaceDeleted: () => Promise<boolean>
   /** Whether the node at this address is ready. Never rejects. */
-  readonly isReady: (http: string) => Promise<boolean>
+  readonly isNodeReady: (http: string) => Promise<boolean>
   readonly getAdminClient: () => Promise<AdminClient>
   /** Tells clients to go to other nodes. */
   readonly drain: () => void
@@ -62,7 +62,7 @@ export class AccessDeniedError extends Error {
 }
 
 const reconcileIntervalMs = 3000
-const recheckIntervalMs = 1000
+const safeToStopPollIntervalMs = 1000
 
 /**
  * A pod delays its stop to protect the quorum. It gives up once its node has not been ready for this many
@@ -75,7 +75,7 @@ const maxNotReadyMs = 15_000
  * milliseconds, because the Helm chart was then probably uninstalled. A shorter denial may come from an API
  * server that is starting, or from a Role that is being replaced.
  */
-const maxDeniedMs = 10_000
+const maxApiAccessDeniedMs = 10_000
 
 export function readReplicaStatefulSetOf(statefulSet: string): string {
   return `${statefulSet}-read`
@@ -98,10 +98,10 @@ export class Pod {
   #mayJoin = true
   #isStopped = false
   /** The members whose pods the previous check found deleted by a scale-down. */
-  #leavingIds: readonly string[] = []
+  #leavingMemberIds: readonly string[] = []
   #lastWarning: string | undefined
   /** While this pod waits to stop: the time since which the API server has denied all its requests. */
-  #deniedSince: number | undefined
+  #apiAccessDeniedSince: number | undefined
 
   constructor(dependencies: PodDependencies) {
     this.#dependencies = dependencies
@@ -136,7 +136,7 @@ export class Pod {
       if (reason !== lastReason) logger.warn(`not stopping yet: ${reason}`)
       lastReason = reason
       if (node.notReadyReasons().length === 0) lastReadyAt = clock.monotonic()
-      await clock.sleep(recheckIntervalMs)
+      await clock.sleep(safeToStopPollIntervalMs)
     }
     this.#isStopped = true
   }
@@ -162,11 +162,11 @@ export class Pod {
   }
 
   async #removeLeavingMember(): Promise<void> {
-    const previouslyLeavingIds = this.#leavingIds
-    this.#leavingIds = []
+    const previouslyLeavingIds = this.#leavingMemberIds
+    this.#leavingMemberIds = []
     if (!this.#members.some(({ self, role }) => self && role === 'leader')) return
     const leavingMembers = (await this.#scaledAwayMembers()) ?? []
-    this.#leavingIds = leavingMembers.map(({ id }) => id)
+    this.#leavingMemberIds = leavingMembers.map(({ id }) => id)
     // Choose at most one member to remove. Consider only the members that the previous check also found
     // scaled away, so that their pods have had time to send clients elsewhere. Prefer an unreachable member,
     // because the quorum may need the reachable members. This node comes last.
@@ -218,8 +218,8 @@ export class Pod {
   async #reasonToDelayStop(): Promise<string | undefined> {
     if (!this.#members.some(({ self, voter }) => self && voter)) return undefined
     const now = this.#dependencies.clock.monotonic()
-    const deniedSince = this.#deniedSince ?? now
-    this.#deniedSince = undefined
+    const apiAccessDeniedSince = this.#apiAccessDeniedSince ?? now
+    this.#apiAccessDeniedSince = undefined
     try {
       const leavingMembers = (await this.#scaledAwayMembers())?.filter(({ voter }) => voter)
       if (leavingMembers === undefined || (await this.#dependencies.isNamespaceDeleted())) return undefined
@@ -231,8 +231,8 @@ export class Pod {
     } catch (error) {
       this.#warnUnlessRepeated('cannot tell whether the StatefulSet was scaled down', error)
       if (error instanceof AccessDeniedError) {
-        if (now - deniedSince >= maxDeniedMs) return undefined
-        this.#deniedSince = deniedSince
+        if (now - apiAccessDeniedSince >= maxApiAccessDeniedMs) return undefined
+        this.#apiAccessDeniedSince = apiAccessDeniedSince
       }
     }
     return this.#describeQuorumRisk()
@@ -247,7 +247,7 @@ export class Pod {
     // Ask `/readyz` instead of using the members' statuses, because only `/readyz` shows that a node is
     // catching up or about to stop.
     const isReadyByIndex = await Promise.all(
-      otherMembers.map(({ voter, http }) => voter && this.#dependencies.isReady(http)),
+      otherMembers.map(({ voter, http }) => voter && this.#dependencies.isNodeReady(http)),
     )
     const notReadyMembers = otherMembers.filter((_, index) => !isReadyByIndex[index])
     const quorumSize = majority(otherMembers.filter(({ voter }) => voter).length + 1)

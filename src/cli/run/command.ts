@@ -9,7 +9,7 @@ import { toMilliseconds } from '../../sdk/duration.ts'
 import { isLockKey } from '../../sdk/locks/lock-keys.ts'
 import type { Mirror, MirrorChange } from '../../sdk/mirror/types.ts'
 import type { Entry } from '../../sdk/types.ts'
-import { durationArgument, withClusterFlags } from '../client/command.ts'
+import { durationArgument, withEndpointAndTokenFlags } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
@@ -39,8 +39,8 @@ type Flags = ConnectionOptions & {
 const reloadSignals: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2']
 
 /** Adds `trivet run`. Calls `setExitStatus` with the exit status of the user's command. */
-export function addRunCommand(program: Command, setExitStatus: (status: number) => void): void {
-  withSeparatorHint(withClusterFlags(program.command('run'), '30s'))
+export function addRunCommand(program: Command, setExitStatus: (exitStatus: number) => void): void {
+  withSeparatorHint(withEndpointAndTokenFlags(program.command('run'), '30s'))
     .argument('<command...>', 'command to run, after --')
     .option('--store <name>', 'store to use', 'default')
     .addOption(onePrefixOption('the keys with this prefix become variables, named without it'))
@@ -97,7 +97,12 @@ export function addRunCommand(program: Command, setExitStatus: (status: number) 
 async function run(command: readonly string[], flags: Flags): Promise<number> {
   const graceMs = toMilliseconds(flags.grace, 'grace')
   const foreground = flags.foreground === true
-  const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs: graceMs, isServer: true })
+  const supervisor = new Supervisor({
+    command,
+    foreground,
+    leftoverProcessGraceMs: graceMs,
+    isCommandAServer: true,
+  })
   await using client = connectRemote(await findConnection(flags, process.env), { fewWrites: true })
   const mirror = await client
     .store(flags.store)
@@ -111,18 +116,19 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
   if (mirror === undefined || supervisor.stopRequest.aborted) return supervisor.exitStatusIfStopped
 
   const readVariables = createVariableReader(mirror, flags)
-  let { values, refusals } = readVariables()
-  if (refusals.length > 0) throw new Error(`The command was not started: ${refusalsText(refusals)}.`)
+  let { valueByName, refusalReasons } = readVariables()
+  if (refusalReasons.length > 0)
+    throw new Error(`The command was not started: ${refusalsText(refusalReasons)}.`)
   let restartController = new AbortController()
   const reactToChange = (): void => {
     if (supervisor.stopRequest.aborted) return
     const nextVariables = readVariables()
     const hasUsableChange =
-      nextVariables.refusals.length === 0 && !isDeepStrictEqual(nextVariables.values, values)
-    if (hasUsableChange) values = nextVariables.values
-    if (nextVariables.refusals.length > 0)
+      nextVariables.refusalReasons.length === 0 && !isDeepStrictEqual(nextVariables.valueByName, valueByName)
+    if (hasUsableChange) valueByName = nextVariables.valueByName
+    if (nextVariables.refusalReasons.length > 0)
       warn(
-        `The command cannot start with the keys of revision ${mirror.revision}, and keeps its variables: ${refusalsText(nextVariables.refusals)}.`,
+        `The command cannot start with the keys of revision ${mirror.revision}, and keeps its variables: ${refusalsText(nextVariables.refusalReasons)}.`,
       )
     if (flags.signal !== undefined) supervisor.sendChangeSignal(flags.signal)
     else if (hasUsableChange && !restartController.signal.aborted) {
@@ -141,8 +147,8 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
 
   const { TRIVET_TOKEN: _, ...inheritedEnvironment } = process.env
   for (;;) {
-    const env = { ...inheritedEnvironment, ...Object.fromEntries(values) }
-    const { status, isInterrupted, fatalChangeSignal } = await supervisor.run({
+    const env = { ...inheritedEnvironment, ...Object.fromEntries(valueByName) }
+    const { exitStatus, wasTerminatedOnRequest, fatalChangeSignal } = await supervisor.run({
       env,
       terminationRequest: restartController.signal,
       graceMs,
@@ -151,10 +157,10 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
       warn(
         `Restarting the command, because it died of the ${fatalChangeSignal} that announced a change: it must handle that signal, and a script must start it with exec.`,
       )
-    else if (!isInterrupted) {
+    else if (!wasTerminatedOnRequest) {
       if (fatalChangeSignal !== undefined)
         warn(`The command has ended at the ${fatalChangeSignal} that announced a change.`)
-      return status
+      return exitStatus
     }
     // From here on, a change of the keys causes another restart. Changes that arrived while the command was
     // stopping are already in `values`, so one restart covers them all. Do not add an `await` before the next
@@ -170,11 +176,11 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
 function createVariableReader(
   mirror: Mirror<Entry>,
   flags: Flags,
-): () => Pick<Variables, 'values' | 'refusals'> {
+): () => Pick<Variables, 'valueByName' | 'refusalReasons'> {
   const { store, prefix, allow = [], require: required = [] } = flags
   let reportedKeys = new Set<string>()
   return () => {
-    const { values, skippedKeys, nullKeys, refusals } = variablesOf(mirror, allow)
+    const { valueByName, skippedKeys, nullKeys, refusalReasons } = variablesOf(mirror, allow)
     const newSkippedKeys = skippedKeys.filter((key) => !reportedKeys.has(key))
     const newNullKeys = nullKeys.filter((key) => !reportedKeys.has(key))
     reportedKeys = new Set([...skippedKeys, ...nullKeys])
@@ -184,14 +190,14 @@ function createVariableReader(
       )
     if (newNullKeys.length > 0)
       warn(`The command gets the text "null" for ${keyList(newNullKeys)}: for an empty variable, store "".`)
-    if (values.size + skippedKeys.length + refusals.length === 0)
+    if (valueByName.size + skippedKeys.length + refusalReasons.length === 0)
       warn(`No key of ${store} has the prefix ${JSON.stringify(prefix)}.`)
     const missingNames = required.filter((name) => mirror.get(name) === undefined)
     return {
-      values,
-      refusals: [
+      valueByName,
+      refusalReasons: [
         ...missingNames.map((name) => `${printable(prefix + name)} is required, but missing`),
-        ...refusals,
+        ...refusalReasons,
       ],
     }
   }

@@ -23,7 +23,7 @@ export function debounceWithJitter(react: () => void, { debounceMs, jitterMs }: 
   let state: 'idle' | 'debouncing' | 'spreading' = 'idle'
   let debounceTimer: NodeJS.Timeout | undefined
   let maxWaitTimer: NodeJS.Timeout | undefined
-  const finish = (): void => {
+  const resetAndReact = (): void => {
     state = 'idle'
     react()
   }
@@ -31,8 +31,8 @@ export function debounceWithJitter(react: () => void, { debounceMs, jitterMs }: 
     clearTimeout(debounceTimer)
     clearTimeout(maxWaitTimer)
     state = 'spreading'
-    if (jitterMs === 0) finish()
-    else setCappedTimeout(Math.random() * jitterMs, finish)
+    if (jitterMs === 0) resetAndReact()
+    else setCappedTimeout(Math.random() * jitterMs, resetAndReact)
   }
   return () => {
     if (state === 'spreading') return

@@ -50,13 +50,13 @@ const riskyNamePattern = new RegExp(
 type StoredEntry = Pick<Entry, 'key' | 'contentType'> & { readonly value: Uint8Array }
 
 export type Variables = {
-  readonly values: ReadonlyMap<string, string>
+  readonly valueByName: ReadonlyMap<string, string>
   /** The keys that were skipped because their names are not valid variable names. */
   readonly skippedKeys: readonly string[]
   /** The keys whose JSON is null. Their variables are the text `null`. */
   readonly nullKeys: readonly string[]
   /** Why the command must not start with these keys, as one clause for each cause. */
-  readonly refusals: readonly string[]
+  readonly refusalReasons: readonly string[]
 }
 
 export function isVariableName(name: string): boolean {
@@ -69,9 +69,9 @@ export function isRiskyName(name: string): boolean {
 }
 
 /** Joins the first five refusals for a message, and counts the rest. */
-export function refusalsText(refusals: readonly string[]): string {
-  const firstRefusals = refusals.slice(0, 5).join('; ')
-  return refusals.length > 5 ? `${firstRefusals}; and ${refusals.length - 5} more` : firstRefusals
+export function refusalsText(refusalReasons: readonly string[]): string {
+  const firstRefusals = refusalReasons.slice(0, 5).join('; ')
+  return refusalReasons.length > 5 ? `${firstRefusals}; and ${refusalReasons.length - 5} more` : firstRefusals
 }
 
 /**
@@ -82,9 +82,9 @@ export function variablesOf(
   entries: Iterable<readonly [string, StoredEntry]>,
   allowedRiskyNames: readonly string[],
 ): Variables {
-  const values = new Map<string, string>()
+  const valueByName = new Map<string, string>()
   const skippedKeys: string[] = []
-  const refusals: string[] = []
+  const refusalReasons: string[] = []
   const nullKeys: string[] = []
   let totalBytes = 0
   for (const [name, entry] of entries) {
@@ -94,20 +94,21 @@ export function variablesOf(
     }
     const text = variableText(entry)
     const variableBytes = name.length + Buffer.byteLength(text ?? '') + 2
-    const refuse = (problem: string) => refusals.push(`${printable(entry.key)} ${problem}`)
+    const refuse = (problem: string) => refusalReasons.push(`${printable(entry.key)} ${problem}`)
     if (isRiskyName(name) && !allowedRiskyNames.includes(name))
       refuse(`could run code or divert connections, so delete it or pass --allow ${name}`)
     else if (text === undefined) refuse('must be UTF-8 without a null byte')
     else if (variableBytes > maxVariableBytes)
       refuse(`exceeds the ${bytesText(maxVariableBytes)} of one variable`)
     else {
-      values.set(name, text)
+      valueByName.set(name, text)
       if (isJson(entry) && textOf(entry).trim() === 'null') nullKeys.push(entry.key)
       totalBytes += variableBytes + pointerBytes
     }
   }
-  if (totalBytes > maxTotalBytes) refusals.push(`the variables together exceed ${bytesText(maxTotalBytes)}`)
-  return { values, skippedKeys: skippedKeys, nullKeys: nullKeys, refusals }
+  if (totalBytes > maxTotalBytes)
+    refusalReasons.push(`the variables together exceed ${bytesText(maxTotalBytes)}`)
+  return { valueByName, skippedKeys, nullKeys, refusalReasons }
 }
 
 function isJson({ contentType }: StoredEntry): boolean {

@@ -22,11 +22,11 @@ type JoinOptions = {
   readonly p2pPort: number | undefined
 }
 
-type ListedNode = { readonly http?: unknown; readonly p2p?: unknown; readonly peer?: unknown }
+type ClusterFileNode = { readonly http?: unknown; readonly p2p?: unknown; readonly peer?: unknown }
 
 /** The parts of `cluster.yml` that `--join` reads. */
 type ClusterFileContent = {
-  readonly nodes: Readonly<Record<string, ListedNode>>
+  readonly nodes: Readonly<Record<string, ClusterFileNode>>
   readonly tls?: unknown
   readonly listen?: { readonly p2p?: unknown }
   readonly http?: { readonly insecureBeyondLoopback?: unknown }
@@ -96,11 +96,11 @@ async function refuseExistingNode(
   const idWithSameAddress = Object.keys(nodes).find((one) => one !== id && nodes[one]?.http === http)
   if (idWithSameAddress !== undefined)
     throw new Error(`${host} is the machine of ${idWithSameAddress}: each node needs a machine of its own.`)
-  const folder = join(directory, id)
-  const key = await readPeerKey(peerKeyPath(folder))
-  if (key === undefined || key.peer !== nodes[id]?.peer) return
+  const nodeDirectory = join(directory, id)
+  const peerKey = await readPeerKey(peerKeyPath(nodeDirectory))
+  if (peerKey === undefined || peerKey.peer !== nodes[id]?.peer) return
   throw new Error(
-    `${id} is in the file already, and ${shortPath(folder)} has its key. To replace a machine that is lost, remove that folder first.`,
+    `${id} is in the file already, and ${shortPath(nodeDirectory)} has its key. To replace a machine that is lost, remove that folder first.`,
   )
 }
 

@@ -8,7 +8,7 @@ import { connect, createServer } from 'node:net'
  * Advice for the operator: `port` if the port is not available, and `host` if the address does not belong to
  * this machine.
  */
-export type PortHints = { readonly port: string; readonly host: string }
+export type ListenErrorHints = { readonly portHint: string; readonly hostHint: string }
 
 /**
  * Rejects if this process cannot listen on an address. `listenerName` names the listener for the error
@@ -17,22 +17,22 @@ export type PortHints = { readonly port: string; readonly host: string }
 export async function checkCanListen(
   { host, port }: { readonly host: string; readonly port: number },
   listenerName: string,
-  hints: PortHints,
+  hints: ListenErrorHints,
 ): Promise<void> {
   const failureReason = await whyCannotListen(host, port)
   if (failureReason === undefined) return
   if (failureReason === 'EADDRINUSE') {
     throw new Error(
-      `Port ${port} on ${host} is in use, and the ${listenerName} needs it: stop the process that uses it, or ${hints.port}.`,
+      `Port ${port} on ${host} is in use, and the ${listenerName} needs it: stop the process that uses it, or ${hints.portHint}.`,
     )
   }
   if (failureReason === 'EADDRNOTAVAIL' || failureReason === 'ENOTFOUND') {
     throw new Error(
-      `${host} is not an address of this machine, so the ${listenerName} cannot listen on it: ${hints.host}.`,
+      `${host} is not an address of this machine, so the ${listenerName} cannot listen on it: ${hints.hostHint}.`,
     )
   }
   throw new Error(
-    `Port ${port} on ${host}, which the ${listenerName} needs, cannot be opened (${failureReason}): ${hints.port}.`,
+    `Port ${port} on ${host}, which the ${listenerName} needs, cannot be opened (${failureReason}): ${hints.portHint}.`,
   )
 }
 

@@ -35,26 +35,26 @@ const probeTimeoutMs = 5000
  * was changed. Rejects with a message for the user.
  */
 export async function recoverNode({ data, force, salvage }: RecoverOptions): Promise<number> {
-  const recoveryDirectory = await recoveryDirectoryOf(data)
-  const findings = await withPidInLockError(data, nodePidPath(data), () =>
-    inspectStoppedNode(recoveryDirectory, { salvage }),
+  const recoveryOptions = await recoveryOptionsOf(data)
+  const inspection = await withPidInLockError(data, nodePidPath(data), () =>
+    inspectStoppedNode(recoveryOptions, { salvage }),
   )
   const launchRecord = await readLaunchRecord(data)
-  const answerByNode = await probeOtherNodes(findings, launchRecord)
+  const readinessByNode = await probeOtherNodes(inspection, launchRecord)
   const isPod = (process.env['TRIVET_STATEFUL_SET'] ?? '') !== ''
   const host = launchRecord?.host ?? { type: isPod ? 'kubernetes' : 'shell' }
   const decision = decideRecovery({
-    stoppedNode: findings,
+    stoppedNode: inspection,
     data: resolve(data),
     host,
-    responses: answerByNode,
+    responses: readinessByNode,
   })
-  printLines(process.stdout, describeNode(findings, answerByNode))
+  printLines(process.stdout, describeNode(inspection, readinessByNode))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
     return 1
   }
-  printLines(process.stdout, describeConsequences(findings, force))
+  printLines(process.stdout, describeConsequences(inspection, force))
   if (!force) {
     const command = `trivet recover --data ${shellWord(data)}${salvage ? ' --salvage' : ''} --force`
     printLines(process.stdout, [
@@ -69,11 +69,11 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
     return 1
   }
   const recoveryResult = await withPidInLockError(data, nodePidPath(data), () =>
-    recover(recoveryDirectory, findings),
+    recover(recoveryOptions, inspection),
   )
   printLines(process.stdout, [
     '',
-    ...describeOutcome(findings, recoveryResult),
+    ...describeOutcome(inspection, recoveryResult),
     '',
     'If you follow the steps of trivet status, go on with that list, and ignore the one below.',
     '',
@@ -88,7 +88,7 @@ function printLines(stream: NodeJS.WriteStream, lines: readonly string[]): void 
   stream.write(`${escapeControls(lines.join('\n'))}\n`)
 }
 
-async function recoveryDirectoryOf(data: string): Promise<RecoveryOptions> {
+async function recoveryOptionsOf(data: string): Promise<RecoveryOptions> {
   if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
   const key = await readPeerKey(peerKeyPath(data))
   if (key === undefined) {
@@ -129,25 +129,25 @@ async function probeOtherNodes(
       probeReadiness(http, { timeoutMs: probeTimeoutMs, verifiesCertificate: false }),
     ]),
   )
-  const answerByNode = new Map<string, ReadinessResponse>()
+  const readinessByNode = new Map<string, ReadinessResponse>()
   for (const { id, http } of otherNodes) {
     const answer = await probeByAddress.get(http)
-    if (answer === undefined || answerByNode.get(id)?.isReady) continue
-    answerByNode.set(id, { isReady: answer.isReady, report: answer.member })
+    if (answer === undefined || readinessByNode.get(id)?.isReady) continue
+    readinessByNode.set(id, { isReady: answer.isReady, report: answer.member })
   }
-  return answerByNode
+  return readinessByNode
 }
 
 // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 function describeNode(
-  findings: InspectionResult,
-  answerByNode: ReadonlyMap<string, ReadinessResponse>,
+  inspection: InspectionResult,
+  readinessByNode: ReadonlyMap<string, ReadinessResponse>,
 ): readonly string[] {
-  const { self, cluster, clusterId, configuration, log, state } = findings
+  const { self, cluster, clusterId, configuration, log, state } = inspection
   const ownMember = configuration.members.find(({ peer }) => peer === self)
   const stateMetadata = state.type === 'readable' ? state.meta : undefined
-  const nonMemberAnswers = [...answerByNode].filter(
+  const nonMemberAnswers = [...readinessByNode].filter(
     ([id]) => !configuration.members.some((member) => member.id === id),
   )
   return [
@@ -160,7 +160,7 @@ function describeNode(
       : `  state    up to entry ${stateMetadata.lastApplied} of term ${stateMetadata.lastAppliedTerm}, revision ${stateMetadata.revision}`,
     ...configuration.members.map((member) => {
       const memberType = member.voter ? 'voter' : member.readOnly ? 'read replica' : 'learner'
-      return `  member   ${member.id}, ${memberType}, ${member.http}: ${member === ownMember ? 'this node' : describeAnswer(answerByNode.get(member.id))}`
+      return `  member   ${member.id}, ${memberType}, ${member.http}: ${member === ownMember ? 'this node' : describeAnswer(readinessByNode.get(member.id))}`
     }),
     ...nonMemberAnswers.map(
       ([id, answer]) => `  node     ${id}, only in cluster.yml: ${describeAnswer(answer)}`,
@@ -177,10 +177,10 @@ function describeAnswer(answer: ReadinessResponse | undefined): string {
 }
 
 /** Describes what a recovery from this node does to the data. */
-function describeConsequences(findings: InspectionResult, force: boolean): readonly string[] {
+function describeConsequences(inspection: InspectionResult, force: boolean): readonly string[] {
   return [
-    ...(findings.salvage === undefined ? [] : describeSalvage(findings.salvage)),
-    ...describeLoss(findings),
+    ...(inspection.salvage === undefined ? [] : describeSalvage(inspection.salvage)),
+    ...describeLoss(inspection),
     `It ${force ? 'becomes' : 'would be'} the only voter of a new cluster with a new id, with the stores, keys, tokens and sessions that it has.`,
   ]
 }
@@ -202,11 +202,11 @@ function describeLoss({ log, state }: InspectionResult): readonly string[] {
   ]
 }
 
-function describeOutcome(findings: InspectionResult, recoveryResult: RecoveryResult): readonly string[] {
+function describeOutcome(inspection: InspectionResult, recoveryResult: RecoveryResult): readonly string[] {
   const { clusterId, formerId, last, revision } = recoveryResult
-  const ownMember = findings.configuration.members.find(({ peer }) => peer === findings.self)
+  const ownMember = inspection.configuration.members.find(({ peer }) => peer === inspection.self)
   return [
-    `${ownMember?.id} begins cluster ${clusterId} with everything ${findings.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}, and rejects the members of ${formerId}.`,
+    `${ownMember?.id} begins cluster ${clusterId} with everything ${inspection.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}, and rejects the members of ${formerId}.`,
     `Revisions jump to ${revision} on purpose, so that no new write gets a revision that a lost write had.`,
   ]
 }

@@ -50,9 +50,9 @@ export type ServiceOptions = {
  */
 export async function runService(options: ServiceOptions): Promise<number> {
   const { id, data, logLevel, logOutput, shutdownDelayMs, startNode } = options
-  const serviceStarted = Promise.withResolvers<RunningNode>()
-  const reloadTargets: { log?: NodeLog; readonly service: Promise<RunningNode> } = {
-    service: serviceStarted.promise,
+  const nodeStarted = Promise.withResolvers<RunningNode>()
+  const reloadTargets: { log?: NodeLog; readonly runningNode: Promise<RunningNode> } = {
+    runningNode: nodeStarted.promise,
   }
   const stopRequest = waitForStopRequest({
     onSecondInterrupt: () => {
@@ -75,14 +75,14 @@ export async function runService(options: ServiceOptions): Promise<number> {
       process.stderr.write(`${error.message}\n`)
       process.exit(1)
     }
-    const service = await startOrLogFailure(logger, () => startNode({ logger, onFatal }))
-    serviceStarted.resolve(service)
+    const runningNode = await startOrLogFailure(logger, () => startNode({ logger, onFatal }))
+    nodeStarted.resolve(runningNode)
     const stopReason = await stopRequest
     logger.info(`stopping, because of ${stopReason}`)
-    await service.untilSafeToStop?.()
-    service.drain()
+    await runningNode.untilSafeToStop?.()
+    runningNode.drain()
     await sleep(shutdownDelayMs)
-    await service.stop()
+    await runningNode.stop()
     logger.info('stopped')
     return 0
   } finally {
@@ -92,17 +92,17 @@ export async function runService(options: ServiceOptions): Promise<number> {
 
 async function reload({
   log,
-  service,
+  runningNode,
 }: {
   readonly log?: NodeLog
-  readonly service: Promise<RunningNode>
+  readonly runningNode: Promise<RunningNode>
 }): Promise<void> {
   await log?.file?.reopen()
   log?.logger.info('SIGHUP: log reopened; reloading the log level, logins and TLS files')
   try {
     // If the node is still starting, wait for it and reload afterwards. Skipping the reload would be wrong,
     // because the node may already have read the old files.
-    await (await service).reload()
+    await (await runningNode).reload()
   } catch (error) {
     log?.logger.error({ err: error }, 'reload failed: keeping the previous settings')
   }

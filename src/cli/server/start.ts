@@ -66,7 +66,7 @@ export async function start(options: StartOptions): Promise<number> {
   const { own: ownNode } = configuredSettings
   const data = options.data ?? ownNode.data
   const redis = options.redis ?? ownNode.listen.redis
-  const canReload = (await openInput(options.config)).stats !== undefined
+  const canReload = (await openInput(options.config)).regularFileStats !== undefined
   const launchRecord = launchRecordOf({
     config,
     isConfigRegularFile: canReload,
@@ -98,13 +98,13 @@ export async function start(options: StartOptions): Promise<number> {
           'could not record the nodes of the configuration file for trivet recover',
         ),
       )
-      const { service, api, reloadTls, setLogins } = await startNodeAndServers({
+      const { runningNode, api, reloadTls, setLogins } = await startNodeAndServers({
         config,
-        own: ownNode,
+        ownNode,
         settings,
         data,
         threads,
-        redis,
+        redisAddress: redis,
         statefulSet: options.statefulSet,
         restored: options.restored,
         ...loggerAndFatalHandler,
@@ -120,7 +120,7 @@ export async function start(options: StartOptions): Promise<number> {
         await warnOfLogins(currentConfig, loggerAndFatalHandler.logger)
         if (config.tls !== undefined) await reloadTls()
       }
-      return { ...service, reload }
+      return { ...runningNode, reload }
     },
   })
 }
@@ -175,7 +175,7 @@ async function checkPorts(
   }: { readonly data: string; readonly configPath: string; readonly redis: HostAndPort | undefined },
 ): Promise<void> {
   const changeHint = `change it in ${configPath}`
-  const hints = { port: changeHint, host: changeHint }
+  const hints = { portHint: changeHint, hostHint: changeHint }
   try {
     await checkCanListen(ownNode.listen.http, `HTTP of ${ownNode.id}`, hints)
     const p2p = tcpAddress(ownNode.listen.p2p)
@@ -191,22 +191,22 @@ async function checkPorts(
 
 async function startNodeAndServers(options: {
   readonly config: ClusterConfig
-  readonly own: NodeConfig
+  readonly ownNode: NodeConfig
   readonly settings: NodeSettings
   readonly data: string
   readonly threads: number
-  readonly redis: HostAndPort | undefined
+  readonly redisAddress: HostAndPort | undefined
   readonly statefulSet: string | undefined
   readonly restored: StartOptions['restored']
   readonly logger: Logger
   readonly onFatal: (error: Error) => void
 }): Promise<{
-  readonly service: Omit<RunningNode, 'reload'>
+  readonly runningNode: Omit<RunningNode, 'reload'>
   readonly api: Api | ClientThreads
   readonly reloadTls: () => Promise<void>
   readonly setLogins: (rules: ClusterConfig['logins']) => Promise<void>
 }> {
-  const { config, own: ownNode, settings, data, threads, redis, statefulSet, logger, onFatal } = options
+  const { config, ownNode, settings, data, threads, redisAddress, statefulSet, logger, onFatal } = options
   const startPod =
     statefulSet === undefined
       ? undefined
@@ -215,7 +215,8 @@ async function startNodeAndServers(options: {
   // clients. Load them before the node opens, because loading blocks the thread and would delay Raft's
   // heartbeats.
   const apiModule = threads === 0 ? await import('../../api/server.ts') : undefined
-  const redisModule = threads === 0 && redis !== undefined ? await import('../../redis/server.ts') : undefined
+  const redisModule =
+    threads === 0 && redisAddress !== undefined ? await import('../../redis/server.ts') : undefined
   // Write Node's compile cache to disk now, to speed up the next start. Node itself writes the cache only at
   // a clean exit, which a process that is always killed never reaches.
   flushCompileCache()
@@ -254,16 +255,16 @@ async function startNodeAndServers(options: {
     adaptHeapToLoad()
     collectUnderPressure(exposeGarbageCollector(), stepwiseCollector())
     trimUnderPressure(logger)
-    if (api instanceof ClientThreads) await api.listen(ownNode.listen.http, redis)
+    if (api instanceof ClientThreads) await api.listen(ownNode.listen.http, redisAddress)
     else await api.listen(ownNode.listen.http)
-    if (redis !== undefined) await redisServer?.listen(redis)
+    if (redisAddress !== undefined) await redisServer?.listen(redisAddress)
   } catch (error) {
     await node.stop()
     throw error
   }
   const { host, port } = ownNode.listen.http
   const listenFields = { http: `${host}:${port}`, p2p: ownNode.listen.p2p, data }
-  const redisLogField = redis && { redis: `${redis.host}:${redis.port}` }
+  const redisLogField = redisAddress && { redis: `${redisAddress.host}:${redisAddress.port}` }
   logger.info({ ...listenFields, ...redisLogField }, `${ownNode.id} listens`)
   // A certificate that does not match the node's address is only a warning, because clients may come through
   // a proxy with its own certificate.
@@ -288,7 +289,7 @@ async function startNodeAndServers(options: {
   const setLogins = async (rules: ClusterConfig['logins']): Promise<void> =>
     api instanceof ClientThreads ? api.setLogins(rules) : service?.logins.setRules(rules)
   const untilSafeToStop = await startPod?.({ node, drain, logger })
-  return { service: { untilSafeToStop, drain, stop }, api, reloadTls, setLogins }
+  return { runningNode: { untilSafeToStop, drain, stop }, api, reloadTls, setLogins }
 }
 
 /**

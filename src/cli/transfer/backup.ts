@@ -4,7 +4,7 @@
 import type { Command } from 'commander'
 import { corruptBackupError } from '../../protocol/backup.ts'
 import { decodeBackup, decodeHeader } from '../../store/snapshots/backup-format.ts'
-import { type Body, bodyOf, chunksOf, openStream } from '../client/api-requests.ts'
+import { chunksOf, type JsonBody, openStream, parseJsonBody } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
@@ -13,7 +13,7 @@ import { type Input, openInput } from '../input.ts'
 import { isPipeOrDevice, isStdout, Output } from '../output.ts'
 import { prefixOption } from '../prefixes.ts'
 import { bytesText, createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
-import { type PartialRestoreFlags, restorePart } from './partial-restore.ts'
+import { type PartialRestoreFlags, restoreStoreFromBackup } from './partial-restore.ts'
 import { keyCountOf, verifyBackup } from './verify-backup.ts'
 
 type BackupOptions = ConnectionOptions & { readonly json?: true }
@@ -54,7 +54,7 @@ export function addBackupCommands(program: Command): void {
     .action((file: string, options: BackupOptions & Partial<PartialRestoreFlags>, command: Command) => {
       const { store, prefix, into, ifAbsent, includeExpired, dryRun } = options
       if (store !== undefined)
-        return withProgress((progress) => restorePart(file, { ...options, store }, progress))
+        return withProgress((progress) => restoreStoreFromBackup(file, { ...options, store }, progress))
       if ((prefix ?? into ?? ifAbsent ?? includeExpired ?? dryRun) !== undefined)
         command.error(
           'error: --prefix, --into, --if-absent, --include-expired and --dry-run must be used with --store',
@@ -94,7 +94,7 @@ export async function restore(
 ): Promise<void> {
   const connection = await connectionOf(options)
   const input = typeof file === 'string' ? await openInput(file) : file
-  const upload = async (read: () => AsyncIterable<Uint8Array>): Promise<Body> => {
+  const upload = async (read: () => AsyncIterable<Uint8Array>): Promise<JsonBody> => {
     const { response, endpoint } = await openStream(connection, {
       method: 'POST',
       path: '/v1/restore',
@@ -102,11 +102,11 @@ export async function restore(
       body: () => withUploadProgress(read(), input, progress),
       effect: 'unguarded',
     })
-    return bodyOf(await response.text(), endpoint)
+    return parseJsonBody(await response.text(), endpoint)
   }
-  let body: Body
+  let body: JsonBody
   let keyCount: number
-  if (input.stats === undefined) {
+  if (input.regularFileStats === undefined) {
     // A backup from a pipe is uploaded without a local check, because a pipe can be read only once. That is
     // safe, because the cluster verifies the counts and the digest before any key becomes visible.
     const readFromStart = makePipeReplayable(input.read())
@@ -133,7 +133,7 @@ export async function restore(
 const maxNamedTokens = 50
 
 /** Warns that the backup's tokens are valid again. Nodes up to 0.3.0 do not report the tokens. */
-function warnOfRestoredTokens({ tokens, tokenCount }: Body): void {
+function warnOfRestoredTokens({ tokens, tokenCount }: JsonBody): void {
   if (!Array.isArray(tokens) || tokens.length === 0) return
   const listedTokens = tokens.slice(0, maxNamedTokens)
   const unlistedCount = Number(tokenCount) - listedTokens.length
@@ -207,13 +207,13 @@ async function* copyToOutput(chunks: AsyncIterable<Uint8Array>, output: Output):
 
 async function* withUploadProgress(
   chunks: AsyncIterable<Uint8Array>,
-  { stats }: Input,
+  { regularFileStats }: Input,
   progress: ProgressBar,
 ): AsyncGenerator<Uint8Array> {
   let sentBytes = 0
   for await (const chunk of chunks) {
     yield chunk
     sentBytes += chunk.length
-    progress.show(`sent ${bytesText(sentBytes)}`, stats && sentBytes / stats.size)
+    progress.show(`sent ${bytesText(sentBytes)}`, regularFileStats && sentBytes / regularFileStats.size)
   }
 }

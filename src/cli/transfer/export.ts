@@ -10,7 +10,7 @@ import { ApiClient, chunksOf, openStream } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
-import { parsePoint, pointHelp, resolvePoint } from '../history/point.ts'
+import { historyPointHelp, parseHistoryPoint, resolveHistoryPoint } from '../history/point.ts'
 import { isPipeOrDevice, isStdout, Output, partialPath } from '../output.ts'
 import { commonPrefix, disjointPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText, createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
@@ -34,7 +34,7 @@ export function addExportCommand(program: Command): void {
     .addOption(prefixOption('only keys with this prefix'))
     .option('--start <key>', 'start at this key (inclusive)')
     .option('--end <key>', 'stop before this key')
-    .option('--at <point>', `export an earlier state: ${pointHelp}`, parsePoint)
+    .option('--at <point>', `export an earlier state: ${historyPointHelp}`, parseHistoryPoint)
     .option(
       '--continue',
       'resume an interrupted export; without --at the remaining keys come from a later revision',
@@ -100,7 +100,7 @@ async function copyLines(
   // each at a different revision.
   const prefix = commonPrefix(prefixes)
   using api = new ApiClient(connection)
-  const at = await resolvePoint(options.at, api)
+  const at = await resolveHistoryPoint(options.at, api)
   const start = earlierProgress.lastKey ?? options.start
   const path = `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
   const headers = { Accept: 'application/x-ndjson' }

@@ -36,7 +36,11 @@ export type PartialRestoreFlags = ConnectionOptions &
     readonly json?: true
   }
 
-export function restorePart(path: string, flags: PartialRestoreFlags, progress: ProgressBar): Promise<void> {
+export function restoreStoreFromBackup(
+  path: string,
+  flags: PartialRestoreFlags,
+  progress: ProgressBar,
+): Promise<void> {
   const { store: from, into: targetStore = from, dryRun = false, ifAbsent, includeExpired } = flags
   if (from.startsWith('app:'))
     throw new Error("An app's store must be restored with the whole backup, without --store.")
@@ -132,7 +136,7 @@ async function planForNewStore(
  */
 async function openSeekable(path: string): Promise<FileHandle> {
   const input = await openInput(path)
-  if (input.stats !== undefined) return open(path)
+  if (input.regularFileStats !== undefined) return open(path)
   const copyPath = join(tmpdir(), `trivet-restore-${randomUUID()}`)
   let file: FileHandle | undefined
   try {

@@ -94,9 +94,9 @@ export function MembersPage() {
           curl('/v1/cluster'),
         ]}
       />
-      {isAdding && <NewMemberDialog replaces={undefined} close={() => setIsAdding(false)} />}
+      {isAdding && <NewMemberDialog replacedMemberId={undefined} close={() => setIsAdding(false)} />}
       {pendingAction?.type === 'replace' && (
-        <NewMemberDialog replaces={pendingAction.member.id} close={close} />
+        <NewMemberDialog replacedMemberId={pendingAction.member.id} close={close} />
       )}
       {pendingAction?.type === 'remove' && (
         <Confirmation
@@ -145,38 +145,38 @@ export function MembersPage() {
   )
 }
 
-const emptyFields = { id: '', http: '', p2p: '', peer: '' }
+const emptyMemberFields = { id: '', http: '', p2p: '', peer: '' }
 
 function NewMemberDialog({
-  replaces,
+  replacedMemberId,
   close,
 }: {
-  readonly replaces: string | undefined
+  readonly replacedMemberId: string | undefined
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const [fields, setFields] = useState(emptyFields)
+  const [fields, setFields] = useState(emptyMemberFields)
   const [readOnly, setReadOnly] = useState(false)
   const { http, p2p, peer } = fields
-  const isNew = replaces === undefined
-  const submitLabel = isNew ? 'Add member' : `Replace ${replaces}`
-  const setterFor = (name: keyof typeof emptyFields) => (text: string) =>
+  const isNew = replacedMemberId === undefined
+  const submitLabel = isNew ? 'Add member' : `Replace ${replacedMemberId}`
+  const setterFor = (name: keyof typeof emptyMemberFields) => (text: string) =>
     setFields({ ...fields, [name]: text.trim() })
   return (
     <Confirmation
       title={isNew ? 'New member' : submitLabel}
       submitLabel={submitLabel}
-      textToConfirm={replaces}
+      textToConfirm={replacedMemberId}
       close={close}
       onSubmit={async () => {
-        const id = replaces ?? fields.id
+        const id = replacedMemberId ?? fields.id
         await client.addMember({
           id,
           http,
           p2p,
           peer,
           ...(readOnly && { readOnly }),
-          ...(isNew ? {} : { replaces }),
+          ...(isNew ? {} : { replacedMemberId }),
         })
       }}
     >

@@ -2,7 +2,7 @@
 
 import { useState } from 'preact/hooks'
 import type { NewPrincipal } from '../../sdk/index.ts'
-import { Choice } from '../choice.tsx'
+import { ChoiceButtons } from '../choice.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { DurationField, Field } from '../field.tsx'
@@ -65,7 +65,7 @@ export function NewTokenDialog({
     >
       <Field label="Name" value={name} setValue={setName} required placeholder="checkout" />
       {me.principal.type === 'admin' && (
-        <Choice label="Access" labels={kindNames} selected={kind} onSelect={setKind} />
+        <ChoiceButtons label="Access" optionLabels={kindNames} selected={kind} onSelect={setKind} />
       )}
       {kind === 'service' && (
         <>

@@ -108,7 +108,7 @@ export function SettingsDialog({
     <Confirmation
       title={`Settings of ${store.name}`}
       submitLabel="Save"
-      isReady={editedSettingNames.length > 0}
+      canSubmit={editedSettingNames.length > 0}
       close={close}
       onSubmit={save}
     >

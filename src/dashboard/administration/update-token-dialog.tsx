@@ -28,7 +28,7 @@ export function UpdateTokenDialog({
       title={`Update ${name}`}
       submitLabel="Update token"
       close={close}
-      isReady={isEdited ? grants.length > 0 : ttl !== ''}
+      canSubmit={isEdited ? grants.length > 0 : ttl !== ''}
       onSubmit={() => client.updateToken(name, changes)}
     >
       <p>

@@ -60,20 +60,20 @@ function Totals({
   readonly cluster: ClusterDescription
   readonly roots: readonly KeyTreeRoot[] | undefined
 }) {
-  const rootsWithSizes = roots?.filter(({ keys }) => keys !== undefined)
-  const sizeTotals = [
+  const rootsWithSizes = roots?.filter(({ storeKeyCount: keys }) => keys !== undefined)
+  const sizeTiles = [
     {
       title: 'Keys',
-      value: rootsWithSizes && formatNumber(sum(rootsWithSizes.map(({ keys }) => keys))),
+      value: rootsWithSizes && formatNumber(sum(rootsWithSizes.map(({ storeKeyCount: keys }) => keys))),
       note: rootsWithSizes && `in ${formatCount(rootsWithSizes.length, 'store')}`,
     },
     {
       title: 'Size',
-      value: rootsWithSizes && formatBytes(sum(rootsWithSizes.map(({ bytes }) => bytes))),
+      value: rootsWithSizes && formatBytes(sum(rootsWithSizes.map(({ storeBytes: bytes }) => bytes))),
       note: 'of keys and values',
     },
   ]
-  const rateTotal = (operationKind: 'reads' | 'writes', title: string) => {
+  const rateTileOf = (operationKind: 'reads' | 'writes', title: string) => {
     const loads = members.map(({ load }) => load?.[operationKind])
     const perSecond = sum(loads.map((load) => load?.perSecond))
     const p99 = perSecond === 0 ? undefined : highestP99Of(loads)
@@ -82,14 +82,14 @@ function Totals({
   }
   // Omits the size totals if the token has no grant for a whole store, because the node then reports no
   // sizes.
-  const totals = [
-    ...(rootsWithSizes?.length === 0 ? [] : sizeTotals),
-    rateTotal('reads', 'Reads'),
-    rateTotal('writes', 'Writes'),
+  const tiles = [
+    ...(rootsWithSizes?.length === 0 ? [] : sizeTiles),
+    rateTileOf('reads', 'Reads'),
+    rateTileOf('writes', 'Writes'),
   ]
   return (
     <dl class="totals">
-      {totals.map(({ title, value = '–', note }) => (
+      {tiles.map(({ title, value = '–', note }) => (
         <div key={title} class="card">
           <dt>{title}</dt>
           <dd>

@@ -33,9 +33,9 @@ export class ClusterPoller {
    * Whether the node was removed from the cluster. Such a node still responds, but gets no more updates from
    * the members.
    */
-  isRemoved = false
+  isNodeRemoved = false
   /** The error of the last status request, or undefined if that request succeeded. */
-  failure: unknown
+  lastPollError: unknown
   /**
    * How many times `refresh` has been called. A query runs again when it sees that this counter has changed.
    */
@@ -47,7 +47,7 @@ export class ClusterPoller {
   }
 
   get isTokenRejected(): boolean {
-    return this.failure instanceof TrivetError && this.failure.code === 'unauthenticated'
+    return this.lastPollError instanceof TrivetError && this.lastPollError.code === 'unauthenticated'
   }
 
   get revision(): number | undefined {
@@ -109,9 +109,9 @@ export class ClusterPoller {
     try {
       const signal = AbortSignal.any([this.#stopAborter.signal, AbortSignal.timeout(2000)])
       const cluster = withSortedMembers(withoutStaleStats(await this.#client.cluster({ signal })))
-      this.failure = undefined
-      this.isRemoved = !cluster.members.some(({ self }) => self)
-      if (this.isRemoved) {
+      this.lastPollError = undefined
+      this.isNodeRemoved = !cluster.members.some(({ self }) => self)
+      if (this.isNodeRemoved) {
         this.#recordMissedSample(time)
         return
       }
@@ -121,7 +121,7 @@ export class ClusterPoller {
       this.#addSample({ time, members: new Map(cluster.members.map((member) => [member.id, member])) })
     } catch (error) {
       if (this.#stopAborter.signal.aborted) return
-      this.failure = error
+      this.lastPollError = error
       this.#recordMissedSample(time)
     }
   }

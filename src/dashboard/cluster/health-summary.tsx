@@ -9,21 +9,23 @@ import type { Health } from './health.ts'
 
 const circlePath = 'M12 1a11 11 0 1 0 0 22 11 11 0 0 0 0-22Z'
 
-const icons: Readonly<Record<Health['level'], { readonly shape: string; readonly mark: string }>> = {
-  healthy: { shape: circlePath, mark: 'm7.5 12.5 3 3 6-7' },
+const icons: Readonly<
+  Record<Health['level'], { readonly outlinePath: string; readonly symbolPath: string }>
+> = {
+  healthy: { outlinePath: circlePath, symbolPath: 'm7.5 12.5 3 3 6-7' },
   degraded: {
-    shape: 'M10.3 2.5a2 2 0 0 1 3.4 0l9.5 16.5a2 2 0 0 1-1.7 3h-19a2 2 0 0 1-1.7-3Z',
-    mark: 'M12 8.5v5m0 4v.1',
+    outlinePath: 'M10.3 2.5a2 2 0 0 1 3.4 0l9.5 16.5a2 2 0 0 1-1.7 3h-19a2 2 0 0 1-1.7-3Z',
+    symbolPath: 'M12 8.5v5m0 4v.1',
   },
-  down: { shape: 'M7.5 1h9L23 7.5v9L16.5 23h-9L1 16.5v-9Z', mark: 'm8.5 8.5 7 7m0-7-7 7' },
-  unknown: { shape: circlePath, mark: 'M7.5 12h9' },
+  down: { outlinePath: 'M7.5 1h9L23 7.5v9L16.5 23h-9L1 16.5v-9Z', symbolPath: 'm8.5 8.5 7 7m0-7-7 7' },
+  unknown: { outlinePath: circlePath, symbolPath: 'M7.5 12h9' },
 }
 
 export function HealthIcon({ level }: Pick<Health, 'level'>) {
   return (
     <svg class="health-icon" viewBox="0 0 24 24" aria-hidden="true">
-      <path d={icons[level].shape} />
-      <path class="mark" d={icons[level].mark} />
+      <path d={icons[level].outlinePath} />
+      <path class="mark" d={icons[level].symbolPath} />
     </svg>
   )
 }

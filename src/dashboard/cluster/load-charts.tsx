@@ -24,7 +24,7 @@ export function LoadCharts({
   readonly members: readonly string[]
 }) {
   const [hoveredIndex, setHoveredIndex] = useState<number>()
-  const times = samples.map(({ time }) => time / 1000)
+  const sampleTimesSeconds = samples.map(({ time }) => time / 1000)
   const valueAt = (id: string, sampleIndex: number, metric: Metric): number | undefined => {
     const load = samples[sampleIndex]?.members.get(id)?.load
     return load === undefined ? undefined : metric(load)
@@ -33,12 +33,17 @@ export function LoadCharts({
     samples.filter((_, sampleIndex) => members.some((id) => (valueAt(id, sampleIndex, metric) ?? 0) > 0))
       .length >= minNonZeroSamples
   const linesOf = (metric: Metric): readonly ChartLine[] =>
-    members.map((member, colour) => ({
+    members.map((member, colourIndex) => ({
       member,
-      colour,
+      colourIndex,
       values: samples.map((_, sampleIndex) => valueAt(member, sampleIndex, metric)),
     }))
-  const commonChartProps = { times, range: timeRangeOf(samples), hoveredIndex, onHover: setHoveredIndex }
+  const commonChartProps = {
+    sampleTimesSeconds,
+    timeRange: timeRangeOf(samples),
+    hoveredIndex,
+    onHover: setHoveredIndex,
+  }
   const rateChart = (operationKind: 'reads' | 'writes', title: string) => {
     const perSecond: Metric = (load) => load[operationKind].perSecond
     return (
@@ -47,8 +52,8 @@ export function LoadCharts({
           {...commonChartProps}
           title={title}
           lines={linesOf(perSecond)}
-          format={formatNumber}
-          formatValue={(id, sampleIndex) => {
+          formatAxisValue={formatNumber}
+          formatLegendValue={(id, sampleIndex) => {
             const value = valueAt(id, sampleIndex, perSecond)
             return value === undefined ? '–' : formatNumber(value)
           }}
@@ -70,8 +75,8 @@ export function LoadCharts({
           note={percentile === 'p50' ? 'median' : '99th percentile'}
           isLogarithmic
           lines={linesOf(latencyMs)}
-          format={latencyLabel}
-          formatValue={(id, sampleIndex) => formatMilliseconds(valueAt(id, sampleIndex, latencyMs))}
+          formatAxisValue={latencyLabel}
+          formatLegendValue={(id, sampleIndex) => formatMilliseconds(valueAt(id, sampleIndex, latencyMs))}
         />
       )
     )

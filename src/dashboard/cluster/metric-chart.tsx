@@ -10,7 +10,7 @@ import { timeAxisTicks } from './time-axis.ts'
 export type ChartLine = {
   readonly member: string
   /** The index of the member's colour in the style sheet's palette. */
-  readonly colour: number
+  readonly colourIndex: number
   /** One value for each sample. Undefined where there is no measurement. */
   readonly values: readonly (number | undefined)[]
 }
@@ -19,16 +19,16 @@ type MetricChartProps = {
   readonly title: string
   readonly note?: string
   /** The time of each sample, in seconds since the epoch. */
-  readonly times: readonly number[]
-  readonly range: readonly [from: number, to: number]
+  readonly sampleTimesSeconds: readonly number[]
+  readonly timeRange: readonly [from: number, to: number]
   readonly lines: readonly ChartLine[]
   readonly isLogarithmic?: boolean
-  readonly format: (value: number) => string
+  readonly formatAxisValue: (value: number) => string
   /**
    * Formats the value that the legend shows next to a member's name. `sampleIndex` selects the sample under
    * the pointer, or the latest sample.
    */
-  readonly formatValue: (member: string, sampleIndex: number) => string
+  readonly formatLegendValue: (member: string, sampleIndex: number) => string
   readonly hoveredIndex: number | undefined
   readonly onHover: (sampleIndex: number | undefined) => void
 }
@@ -49,7 +49,7 @@ function colourGetter(name: string): () => string {
  * that created it.
  */
 function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Options {
-  const { lines, isLogarithmic = false, format } = latestProps()
+  const { lines, isLogarithmic = false, formatAxisValue: format } = latestProps()
   const tickValues = () => logarithmicTicks(latestProps().lines.flatMap(({ values }) => values))
   const axis = {
     stroke: colourGetter('--soft'),
@@ -64,7 +64,7 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
     legend: { show: false },
     cursor: { sync: { key: 'lanes' }, drag: { x: false, y: false }, points: { show: false }, y: false },
     scales: {
-      x: { time: true, range: () => [...latestProps().range] },
+      x: { time: true, range: () => [...latestProps().timeRange] },
       y: isLogarithmic
         ? { distr: 3, range: () => [Math.min(...tickValues()), Math.max(...tickValues())] }
         : { range: (_chart, _least, max) => [0, Math.max(4, (max || 0) * 1.1)] },
@@ -74,7 +74,7 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
         ...axis,
         size: 22,
         grid: { show: false },
-        splits: () => [...timeAxisTicks(latestProps().range)],
+        splits: () => [...timeAxisTicks(latestProps().timeRange)],
         values: (_chart, splits) => splits.map((time) => formatClockTime(time * 1000)),
       },
       {
@@ -88,8 +88,8 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
     ],
     series: [
       {},
-      ...lines.map(({ colour }) => ({
-        stroke: colourGetter(`--member-${colour % 7}`),
+      ...lines.map(({ colourIndex }) => ({
+        stroke: colourGetter(`--member-${colourIndex % 7}`),
         width: 1.75,
         points: { show: false },
       })),
@@ -101,12 +101,12 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
 }
 
 export function MetricChart(props: MetricChartProps) {
-  const { title, note, times, lines, formatValue, hoveredIndex } = props
+  const { title, note, sampleTimesSeconds, lines, formatLegendValue, hoveredIndex } = props
   const container = useRef<HTMLDivElement>(null)
   const chart = useRef<uPlot>(undefined)
   const latestProps = useRef(props)
   latestProps.current = props
-  const membersAndColoursKey = lines.map(({ member, colour }) => `${member} ${colour}`).join()
+  const membersAndColoursKey = lines.map(({ member, colourIndex }) => `${member} ${colourIndex}`).join()
 
   // Creates a new chart whenever the members change, because a chart cannot change its set of lines.
   useEffect(() => {
@@ -130,10 +130,13 @@ export function MetricChart(props: MetricChartProps) {
   }, [membersAndColoursKey])
 
   useEffect(() => {
-    chart.current?.setData([[...times], ...lines.map(({ values }) => values.map((value) => value ?? null))])
-  }, [times, lines])
+    chart.current?.setData([
+      [...sampleTimesSeconds],
+      ...lines.map(({ values }) => values.map((value) => value ?? null)),
+    ])
+  }, [sampleTimesSeconds, lines])
 
-  const sampleIndex = hoveredIndex ?? times.length - 1
+  const sampleIndex = hoveredIndex ?? sampleTimesSeconds.length - 1
   return (
     <section class="lane card" aria-label={note === undefined ? title : `${title}, ${note}`}>
       <header>
@@ -141,9 +144,10 @@ export function MetricChart(props: MetricChartProps) {
           {title} {note !== undefined && <small>{note}</small>}
         </h2>
         <ul class="figures">
-          {lines.map(({ member, colour }) => (
+          {lines.map(({ member, colourIndex }) => (
             <li key={member}>
-              <i class={`dot member-${colour % 7}`} /> {member} <b>{formatValue(member, sampleIndex)}</b>
+              <i class={`dot member-${colourIndex % 7}`} /> {member}{' '}
+              <b>{formatLegendValue(member, sampleIndex)}</b>
             </li>
           ))}
         </ul>

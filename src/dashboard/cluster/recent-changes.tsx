@@ -12,7 +12,7 @@ import { useSession } from '../session.ts'
 
 const maxShownChanges = 6
 /** The card reads at most this many stores, because each store costs a request. */
-const maxStores = 20
+const maxStoresToRead = 20
 const maxNamedStores = 3
 
 type StoreChange = { readonly store: string; readonly group: ChangeGroup }
@@ -23,7 +23,7 @@ export function RecentChanges({ roots }: { readonly roots: readonly KeyTreeRoot[
   const storesWithoutHistory = [
     ...new Set(roots.filter((root) => !rootsWithHistory.includes(root)).map(({ store }) => store)),
   ]
-  const rootsToRead = rootsWithHistory.slice(0, maxStores)
+  const rootsToRead = rootsWithHistory.slice(0, maxStoresToRead)
   const { value: groups, failure } = useQuery(
     (signal) => readLatestChanges(client, rootsToRead, signal),
     [identityOfRoots(rootsToRead)],
@@ -65,7 +65,7 @@ export function RecentChanges({ roots }: { readonly roots: readonly KeyTreeRoot[
         <NoChanges hasHistory={rootsWithHistory.length > 0} />
       )}
       {groups !== undefined && failure !== undefined && <p class="quiet">{failure}</p>}
-      {rootsWithHistory.length > maxStores && <small>From the first {maxStores} stores.</small>}
+      {rootsWithHistory.length > maxStoresToRead && <small>From the first {maxStoresToRead} stores.</small>}
       {rootsWithHistory.length > 0 && storesWithoutHistory.length > 0 && (
         <p class="quiet">
           Stores without history are left out: {storesWithoutHistory.slice(0, maxNamedStores).join(', ')}
@@ -103,7 +103,7 @@ async function readLatestChanges(
   // twice.
   const changesById = new Map<string, StoreChange>()
   for (const { store, prefix, historyFrom } of roots) {
-    const query = { prefix, by: undefined, count: maxShownChanges, signal }
+    const query = { prefix, by: undefined, maxGroups: maxShownChanges, signal }
     for (const group of await readChangeGroups(client.store(store), query, historyFrom?.revision ?? 0))
       changesById.set(`${store} ${group.changes[0].revision}`, { store, group })
   }

@@ -9,7 +9,7 @@ export type Draft = {
   /** Whether the stored text is valid JSON, whatever its content type. */
   readonly isJson: boolean
   /** Converts the edited text back into the text to store. */
-  readonly toStored: (editedText: string) => string
+  readonly toStoredText: (editedText: string) => string
 }
 
 const lineEndPattern = /\r\n?|\n/g
@@ -19,14 +19,14 @@ export function draftOf(storedText: string, contentType: string): Draft {
   // JSON that is stored without whitespace is pretty-printed for editing, and compacted again for saving.
   // Types such as application/x-ndjson are excluded, because their line breaks separate documents.
   if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && compactJson(storedText) === storedText) {
-    const toStored = (editedText: string) =>
+    const toStoredText = (editedText: string) =>
       jsonError(editedText) === undefined ? compactJson(editedText) : editedText
-    return { text: prettyPrintJson(storedText), isJson, toStored }
+    return { text: prettyPrintJson(storedText), isJson, toStoredText }
   }
   return {
     text: storedText.replace(lineEndPattern, '\n'),
     isJson,
-    toStored: (editedText) => restoreLineEnds(storedText, editedText),
+    toStoredText: (editedText) => restoreLineEnds(storedText, editedText),
   }
 }
 

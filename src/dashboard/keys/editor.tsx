@@ -36,7 +36,7 @@ export function Editor({
 }) {
   const { client, clusterPoller } = useSession()
   const { key, contentType } = entry
-  const { text: initialText, isJson, toStored } = useMemo(() => draftOfEntry(entry), [entry])
+  const { text: initialText, isJson, toStoredText } = useMemo(() => draftOfEntry(entry), [entry])
   const [text, setText] = useState(initialText)
   const [ttl, setTtl] = useState('')
   const [failure, setFailure] = useState<string>()
@@ -52,7 +52,7 @@ export function Editor({
       // If the user has entered no TTL, the key keeps its current expiry (`keep`). Writing back the expiry
       // that the editor loaded could undo another client's renewal. The revision check would not catch that,
       // because a renewal does not change the revision.
-      await storeHandle.set(key, toStored(text), { contentType, ttl: ttl || 'keep', ...condition })
+      await storeHandle.set(key, toStoredText(text), { contentType, ttl: ttl || 'keep', ...condition })
       close()
     } catch (error) {
       if (!(error instanceof TrivetError) || error.code !== 'condition-failed') throw error
@@ -91,7 +91,7 @@ export function Editor({
           else setIsConfirmingInvalidJson(true)
         }}
       >
-        <Code text={text} isJson={isJson} onInput={setText} isBusy={isBusy} takesFocus />
+        <Code text={text} isJson={isJson} onInput={setText} isSaving={isBusy} takesFocus />
         <p class={`syntax ${syntaxError === undefined ? 'quiet' : 'warning'}`}>
           {syntaxError === undefined ? 'Press Escape to leave the editor.' : `Not valid JSON: ${syntaxError}`}
         </p>

@@ -3,7 +3,7 @@
 
 import { useState } from 'preact/hooks'
 import type { KeyCount } from '../../protocol/levels.ts'
-import { Choice } from '../choice.tsx'
+import { ChoiceButtons } from '../choice.tsx'
 import { folderCommands } from '../command-lines.ts'
 import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
@@ -31,7 +31,7 @@ const viewLabels = { keys: 'Keys and values', history: 'History' }
 export function FolderPanel({ root, prefix }: KeySelection) {
   const [view, setView] = useState<keyof typeof viewLabels>('keys')
   const [isDeleting, setIsDeleting] = useState(false)
-  const { store, keys, bytes, mayWrite } = root
+  const { store, storeKeyCount: keys, storeBytes: bytes, mayWrite } = root
   const [isRestoring, setIsRestoring] = useState(false)
   const [shouldCount, setShouldCount] = useState((keys ?? 0) <= maxKeysForAutomaticCount)
   const isWholeStore = prefix === ''
@@ -66,7 +66,7 @@ export function FolderPanel({ root, prefix }: KeySelection) {
         )}
       </PageHeader>
       <div class="tabs">
-        <Choice label="Show" labels={viewLabels} selected={view} onSelect={setView} />
+        <ChoiceButtons label="Show" optionLabels={viewLabels} selected={view} onSelect={setView} />
       </div>
       {view === 'keys' ? (
         <KeyTable store={store} prefix={prefix} />
@@ -87,7 +87,7 @@ export function FolderPanel({ root, prefix }: KeySelection) {
   )
 }
 
-function useCount({ root: { store }, prefix }: KeySelection): Query<KeyCount> {
+function useKeyCount({ root: { store }, prefix }: KeySelection): Query<KeyCount> {
   const { client } = useSession()
   return useQuery((signal) => client.store(store).count({ prefix, signal }), [store, prefix], {
     trigger: 'writes',
@@ -96,7 +96,7 @@ function useCount({ root: { store }, prefix }: KeySelection): Query<KeyCount> {
 }
 
 function PrefixSummary(selected: KeySelection) {
-  const { value: keyCount, failure } = useCount(selected)
+  const { value: keyCount, failure } = useKeyCount(selected)
   if (failure !== undefined) return <span class="failure">{failure}</span>
   if (keyCount === undefined) return 'Counting…'
   return `${formatCount(keyCount.count, 'key')} with this prefix in ${selected.root.store}, ${formatBytes(keyCount.bytes)} with their values.`
@@ -104,7 +104,7 @@ function PrefixSummary(selected: KeySelection) {
 
 function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: () => void }) {
   const { client } = useSession()
-  const { value: keyCount, failure, isLoading } = useCount({ root, prefix })
+  const { value: keyCount, failure, isLoading } = useKeyCount({ root, prefix })
   const label = keyLabel(prefix)
   const keyCountText = keyCount && formatCount(keyCount.count, 'key')
   return (
@@ -114,7 +114,7 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
       // be typed, the user types "delete" instead.
       textToConfirm={label === prefix ? prefix : 'delete'}
       submitLabel={keyCountText === undefined ? 'Delete' : `Delete ${keyCountText}`}
-      isReady={keyCountText !== undefined}
+      canSubmit={keyCountText !== undefined}
       close={close}
       onSubmit={() => client.store(root.store).deleteRange({ prefix })}
     >

@@ -130,7 +130,7 @@ export function KeyPanel({ root, keyName }: { readonly root: KeyTreeRoot; readon
 }
 
 function KeyMetadata({ store, metadata, entry }: Exclude<KeyState, 'missing'> & { readonly store: string }) {
-  const facts = {
+  const valueByLabel = {
     Store: store,
     Size: formatBytes(entry.value.length),
     Type: entry.contentType,
@@ -139,7 +139,7 @@ function KeyMetadata({ store, metadata, entry }: Exclude<KeyState, 'missing'> & 
   }
   return (
     <dl class="facts">
-      {Object.entries(facts).map(([title, value]) => (
+      {Object.entries(valueByLabel).map(([title, value]) => (
         <div key={title}>
           <dt>{title}</dt>
           <dd>{value}</dd>

@@ -9,7 +9,7 @@ export type KeyRow = ListedKey & {
   /** The beginning of the value. Undefined if the value is too large or is not text. */
   readonly preview: string | undefined
   /** Whether the key was written since the page was first read. */
-  readonly isChanged: boolean
+  readonly hasChangedSinceFirstRead: boolean
 }
 
 export type KeyRows = {
@@ -35,13 +35,17 @@ export async function readKeyRows(
   const addPreview = async (listedKey: ListedKey): Promise<KeyRow> => {
     const previousRow = previousRowsByKey.get(listedKey.key)
     if (previousRow?.revision === listedKey.revision)
-      return { ...listedKey, preview: previousRow.preview, isChanged: previousRow.isChanged }
+      return {
+        ...listedKey,
+        preview: previousRow.preview,
+        hasChangedSinceFirstRead: previousRow.hasChangedSinceFirstRead,
+      }
     const value =
       listedKey.size > maxPreviewBytes ? undefined : await store.get(listedKey.key, { signal: range.signal })
     const text = value && textOf(value)
     const preview =
       text !== undefined && text.length > previewLength ? `${text.slice(0, previewLength)}…` : text
-    return { ...listedKey, preview, isChanged: previous !== undefined }
+    return { ...listedKey, preview, hasChangedSinceFirstRead: previous !== undefined }
   }
   return {
     rows: await Promise.all(keys.slice(0, rowsPerPage).map(addPreview)),

@@ -92,8 +92,12 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
   )
 }
 
-function Preview({ row: { preview, size, contentType, isChanged } }: { readonly row: KeyRow }) {
-  const changedClass = isChanged ? 'changed' : ''
+function Preview({
+  row: { preview, size, contentType, hasChangedSinceFirstRead },
+}: {
+  readonly row: KeyRow
+}) {
+  const changedClass = hasChangedSinceFirstRead ? 'changed' : ''
   if (preview) return <code class={changedClass}>{preview}</code>
   const kind = size === 0 ? 'empty' : size > maxPreviewBytes ? 'large' : 'binary'
   return (

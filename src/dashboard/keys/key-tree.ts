@@ -7,7 +7,7 @@ import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
 import { isSameRoot, type KeyTreeRoot } from '../roots.ts'
-import { type Folder, folderDelimiters, itemsOf, type LevelItem } from './level.ts'
+import { type Folder, type FolderItem, folderDelimiters, itemsOf } from './level.ts'
 
 /** The selected item of the tree: the folder `prefix`, or a single key if `key` is set. */
 export type KeySelection = { readonly root: KeyTreeRoot; readonly prefix: string; readonly key?: string }
@@ -27,8 +27,8 @@ export type TreeRow = { readonly id: string; readonly depth: number; readonly ro
 )
 
 /** The contents of a folder that have been read so far. */
-type Listing = {
-  readonly items: readonly LevelItem[]
+type FolderListing = {
+  readonly items: readonly FolderItem[]
   readonly pageCount: number
   /** The iterator for the remaining pages. Undefined after the last page. */
   readonly remainingPages: AsyncIterator<KeyPage, void> | undefined
@@ -37,7 +37,7 @@ type Listing = {
 type OpenFolder = {
   readonly root: KeyTreeRoot
   readonly prefix: string
-  listing: Listing
+  listing: FolderListing
   /** The number of keys in each subfolder, by prefix. */
   keyCountByPrefix?: ReadonlyMap<string, number>
   /**
@@ -45,7 +45,7 @@ type OpenFolder = {
    * pages.
    */
   pendingRead: Promise<void> | undefined
-  failure: string | undefined
+  readErrorText: string | undefined
 }
 
 /** Folders show their number of keys only in stores up to this size, because a count reads every key. */
@@ -55,7 +55,10 @@ function idOf(root: KeyTreeRoot, prefix: string): string {
   return `${root.store}/${root.prefix}\0${prefix}`
 }
 
-async function withNextPage({ items, pageCount, remainingPages }: Listing, prefix: string): Promise<Listing> {
+async function withNextPage(
+  { items, pageCount, remainingPages }: FolderListing,
+  prefix: string,
+): Promise<FolderListing> {
   const page = (await remainingPages?.next())?.value
   return {
     items: page === undefined ? items : [...items, ...itemsOf(page, prefix)],
@@ -79,7 +82,7 @@ export class KeyTree {
 
   get rows(): readonly TreeRow[] {
     this.#rows ??= this.#roots.flatMap((root) => {
-      const { store, prefix, keys: keyCount } = root
+      const { store, prefix, storeKeyCount: keyCount } = root
       const name = grantLabel({ store, prefix })
       return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keyCount })
     })
@@ -105,7 +108,7 @@ export class KeyTree {
         if (otherFolderId.startsWith(id)) this.#openFolders.delete(otherFolderId)
     } else if (!this.#openFolders.has(id)) {
       const listing = this.#emptyListing(root, prefix)
-      this.#openFolders.set(id, { root, prefix, listing, pendingRead: undefined, failure: undefined })
+      this.#openFolders.set(id, { root, prefix, listing, pendingRead: undefined, readErrorText: undefined })
       this.loadNextPage(root, prefix)
     }
     this.#notify()
@@ -121,14 +124,18 @@ export class KeyTree {
   /** Reads the next page of an open folder. */
   loadNextPage(root: KeyTreeRoot, prefix: string): void {
     const openFolder = this.#openFolders.get(idOf(root, prefix))
-    if (openFolder === undefined || openFolder.pendingRead !== undefined || openFolder.failure !== undefined)
+    if (
+      openFolder === undefined ||
+      openFolder.pendingRead !== undefined ||
+      openFolder.readErrorText !== undefined
+    )
       return
     const read = async (): Promise<void> => {
       await this.#read(openFolder, () => withNextPage(openFolder.listing, prefix))
       if (openFolder.keyCountByPrefix === undefined) await this.#countKeys(openFolder)
     }
     read().catch((error: unknown) => {
-      openFolder.failure = errorMessage(error)
+      openFolder.readErrorText = errorMessage(error)
       this.#notify()
     })
   }
@@ -166,7 +173,7 @@ export class KeyTree {
 
   async #countKeys(openFolder: OpenFolder, signal?: AbortSignal): Promise<number> {
     const { root, prefix } = openFolder
-    const keyCount = this.#roots.find((candidateRoot) => isSameRoot(candidateRoot, root))?.keys
+    const keyCount = this.#roots.find((candidateRoot) => isSameRoot(candidateRoot, root))?.storeKeyCount
     if (keyCount === undefined || keyCount > maxCountedKeys) {
       openFolder.keyCountByPrefix = new Map()
       return 0
@@ -180,10 +187,10 @@ export class KeyTree {
     return count
   }
 
-  #read(openFolder: OpenFolder, read: () => Promise<Listing>): Promise<void> {
+  #read(openFolder: OpenFolder, read: () => Promise<FolderListing>): Promise<void> {
     const run = async (): Promise<void> => {
       openFolder.listing = await read()
-      openFolder.failure = undefined
+      openFolder.readErrorText = undefined
     }
     openFolder.pendingRead = run().finally(() => {
       openFolder.pendingRead = undefined
@@ -192,7 +199,7 @@ export class KeyTree {
     return openFolder.pendingRead
   }
 
-  #emptyListing({ store }: KeyTreeRoot, prefix: string): Listing {
+  #emptyListing({ store }: KeyTreeRoot, prefix: string): FolderListing {
     return {
       items: [],
       pageCount: 0,
@@ -229,8 +236,8 @@ export class KeyTree {
             },
           ],
     )
-    if (openFolder.failure !== undefined) {
-      return [...rows, { ...commonRowFields, id: `${id}\0!`, type: 'note', text: openFolder.failure }]
+    if (openFolder.readErrorText !== undefined) {
+      return [...rows, { ...commonRowFields, id: `${id}\0!`, type: 'note', text: openFolder.readErrorText }]
     }
     if (openFolder.listing.remainingPages !== undefined)
       return [...rows, { ...commonRowFields, id: `${id}\0+`, type: 'more', prefix }]

@@ -10,11 +10,11 @@ export const folderDelimiters = ['/', ':']
 
 export type Folder = { readonly type: 'folder'; readonly name: string; readonly prefix: string }
 
-export type LevelItem =
+export type FolderItem =
   Folder | { readonly type: 'key'; readonly name: string; readonly listedKey: ListedKey }
 
 /** Converts a page of a listing into tree items: first the folders, then the keys. */
-export function itemsOf({ prefixes = [], keys }: KeyPage, parentPrefix: string): readonly LevelItem[] {
+export function itemsOf({ prefixes = [], keys }: KeyPage, parentPrefix: string): readonly FolderItem[] {
   return [
     ...prefixes.map(
       (prefix) => ({ type: 'folder', name: prefix.slice(parentPrefix.length), prefix }) as const,

@@ -2,7 +2,7 @@
 
 import { useState } from 'preact/hooks'
 import { TrivetError } from '../../sdk/index.ts'
-import { Choice } from '../choice.tsx'
+import { ChoiceButtons } from '../choice.tsx'
 import { Failure } from '../failure.tsx'
 import { DurationField, Field } from '../field.tsx'
 import { errorMessage } from '../format.ts'
@@ -103,14 +103,14 @@ export function NewKey({
         </label>
       )}
       <Field label="Key" value={key} setValue={setKey} required />
-      <Choice label="Type" labels={typeNames} selected={type} onSelect={setType} />
+      <ChoiceButtons label="Type" optionLabels={typeNames} selected={type} onSelect={setType} />
       {type === 'file' ? (
         <label>
           File
           <input type="file" onChange={({ currentTarget }) => setFile(currentTarget.files?.[0])} />
         </label>
       ) : (
-        <Code text={text} isJson={type === 'json'} onInput={setText} isBusy={state !== 'editing'} />
+        <Code text={text} isJson={type === 'json'} onInput={setText} isSaving={state !== 'editing'} />
       )}
       <DurationField label="TTL" value={ttl} setValue={setTtl} emptyValueHint="store default" mayBeNone />
       <Failure reason={failure} />

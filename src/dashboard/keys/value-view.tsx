@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
-import { Choice } from '../choice.tsx'
+import { ChoiceButtons } from '../choice.tsx'
 import { Code } from './code/code.tsx'
 import {
   displayFormatsOf,
@@ -40,11 +40,16 @@ export function ValueView({
   const [chosenFormat, setChosenFormat] = useState<ValueFormat>()
   const shownFormat =
     chosenFormat !== undefined && formats.includes(chosenFormat) ? chosenFormat : (formats[0] ?? 'hex')
-  const labels = Object.fromEntries(formats.map((format) => [format, formatLabels[format]]))
+  const optionLabels = Object.fromEntries(formats.map((format) => [format, formatLabels[format]]))
   return (
     <>
       <div class="bar">
-        <Choice label="Show the value as" labels={labels} selected={shownFormat} onSelect={setChosenFormat} />
+        <ChoiceButtons
+          label="Show the value as"
+          optionLabels={optionLabels}
+          selected={shownFormat}
+          onSelect={setChosenFormat}
+        />
         {children}
       </div>
       {shownFormat === 'picture' ? (

@@ -28,15 +28,15 @@ const maxTextLength = 4000
 export class ChangeLog {
   readonly #lastValueByKey = new Map<string, string>()
   #changes: readonly LoggedChange[] = []
-  #count = 0
+  #totalChangeCount = 0
 
   /** The logged changes, the newest first. */
   get changes(): readonly LoggedChange[] {
     return this.#changes
   }
 
-  get count(): number {
-    return this.#count
+  get totalChangeCount(): number {
+    return this.#totalChangeCount
   }
 
   clear(): void {
@@ -88,8 +88,13 @@ export class ChangeLog {
     change: Omit<LoggedChange, 'sequenceNumber' | 'time' | 'by'>,
     { time, by }: { time?: Date; by?: string } = {},
   ): void {
-    this.#count += 1
-    const numberedChange = { ...change, sequenceNumber: this.#count, time: time?.getTime() ?? Date.now(), by }
+    this.#totalChangeCount += 1
+    const numberedChange = {
+      ...change,
+      sequenceNumber: this.#totalChangeCount,
+      time: time?.getTime() ?? Date.now(),
+      by,
+    }
     this.#changes = [numberedChange, ...this.#changes.slice(0, maxChanges - 1)]
   }
 }

@@ -66,7 +66,7 @@ function WatchView({
     let timer: ReturnType<typeof setTimeout> | undefined
     const showNewChanges = (): void => {
       timer = undefined
-      setChangeCount(changeLog.current.count)
+      setChangeCount(changeLog.current.totalChangeCount)
       if (!isPaused.current) setShownChanges(changeLog.current.changes)
     }
     const run = async (): Promise<void> => {
@@ -90,7 +90,7 @@ function WatchView({
 
   const togglePause = (): void => {
     isPaused.current = !isPaused.current
-    setChangeCountAtPause(isPaused.current ? changeLog.current.count : undefined)
+    setChangeCountAtPause(isPaused.current ? changeLog.current.totalChangeCount : undefined)
     setShownChanges(changeLog.current.changes)
   }
   const changesWhilePaused = changeCountAtPause === undefined ? 0 : changeCount - changeCountAtPause

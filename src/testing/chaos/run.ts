@@ -8,7 +8,7 @@ import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
 import { type RoleChange, RoleObserver } from './checks/observer.ts'
 import { fetchAllReplicaContents, type ReplicaContents } from './checks/replicas.ts'
 import { findViolations, type RunFindings, type StepRecord, type Violation } from './checks/verdict.ts'
-import { Vitals } from './checks/vitals.ts'
+import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
 import { ClientLoops } from './clients/client-loops.ts'
@@ -20,7 +20,7 @@ import { buildDiskHook } from './cluster/disk-control.ts'
 import { defaultThreads, hasProcfs, host } from './cluster/local-nodes.ts'
 import { type Crash, ProcessCluster } from './cluster/process-cluster.ts'
 import { startRedisBalancer } from './cluster/redis-balancer.ts'
-import { type Effect, FaultTargets, type Injection } from './faults/fault.ts'
+import { FaultTargets, type InjectedFault, type PlannedFault } from './faults/fault.ts'
 import { faultNamed } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, type SkippedFaults, selectFaults } from './faults/selection.ts'
@@ -66,10 +66,10 @@ export type LiveRunView = {
   readonly describeCurrentFault: () => string | undefined
 }
 
-export type ChaosOutcome = Pick<RunFindings, 'streams' | 'repairs' | 'peakMemoryBytes'> & {
+export type ChaosOutcome = Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 'peakMemoryBytes'> & {
   readonly options: RunOptions
   readonly faults: readonly string[]
-  readonly skipped?: readonly SkippedFaults[]
+  readonly skippedFaults?: readonly SkippedFaults[]
   readonly command?: CommandRecord | undefined
   readonly nodes: readonly string[]
   readonly startedAt: Date
@@ -77,7 +77,7 @@ export type ChaosOutcome = Pick<RunFindings, 'streams' | 'repairs' | 'peakMemory
   readonly durationMs: number
   readonly events: readonly HistoryEvent[]
   readonly steps: readonly StepRecord[]
-  readonly roles: readonly RoleChange[]
+  readonly roleChanges: readonly RoleChange[]
   readonly violations: readonly Violation[]
   readonly replicas: readonly ReplicaContents[]
   /** The number of requests that clients abandoned on purpose. */
@@ -123,7 +123,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   const { names: faultNames, skipped } = selectFaults(options.faults, {
     diskHookUnavailableReason: diskHook?.unavailableReason,
     hasProcfs,
-    hasCommand: options.command !== undefined,
+    hasUserCommand: options.command !== undefined,
   })
   for (const group of skipped) listener.log(describeSkipped(group))
   if (!hasProcfs) listener.log('skipped the checks of memory and descriptors: they need /proc')
@@ -149,24 +149,24 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     throw new Error(`${messageOf(error)}\nData and logs of the nodes: ${cluster.directory}`, { cause: error })
   })
   const violations = findViolations(findings)
-  const { events, steps, replicas, streams, repairs, peakMemoryBytes } = findings
+  const { events, steps, replicas, listingsAndWatches, repairs, peakMemoryBytes } = findings
   const keepsFiles = violations.length > 0 || process.env['TRIVET_TEST_KEEP'] !== undefined
   cluster.keepsFiles = keepsFiles
   await cluster[Symbol.asyncDispose]()
   return {
     options,
     faults: faultNames,
-    skipped,
-    command: run.command,
+    skippedFaults: skipped,
+    command: run.userCommandRecord,
     nodes: [...new Set(run.observer.roleChanges.map(({ node }) => node))].toSorted(compareNodeIds),
     startedAt,
     durationMs,
     events,
     steps,
-    roles: run.observer.roleChanges,
+    roleChanges: run.observer.roleChanges,
     violations,
     replicas,
-    streams,
+    listingsAndWatches,
     repairs,
     peakMemoryBytes,
     abandonedRequestCount: run.abortingClients.abandonedCount,
@@ -189,7 +189,7 @@ function compareNodeIds(one: string, other: string): number {
 }
 
 class ChaosRun {
-  command: CommandRecord | undefined
+  userCommandRecord: CommandRecord | undefined
   readonly observer: RoleObserver
   readonly abortingClients: AbortingClients
   readonly #cluster: ProcessCluster
@@ -201,7 +201,7 @@ class ChaosRun {
   readonly #workload: Workload
   readonly #clientLoops: ClientLoops
   readonly #readers: ListingAndWatchClients
-  readonly #vitals: Vitals
+  readonly #memoryAndRepairMonitor: MemoryAndRepairMonitor
   readonly #steps: StepRecord[] = []
   readonly #crashes: (Crash & { readonly time: number })[] = []
   readonly #loggedErrors: UnexpectedResponse[] = []
@@ -219,10 +219,10 @@ class ChaosRun {
     this.#clientLoops = new ClientLoops({ seed, now })
     this.#readers = new ListingAndWatchClients(cluster, () => this.#workload.highestAcknowledgedRevision)
     this.abortingClients = new AbortingClients(cluster)
-    this.#vitals = new Vitals(cluster, now)
-    cluster.beforeProcessEnd = () => this.#vitals.sample()
-    cluster.onLine = (node, line) => {
-      if (line.includes(falseAlarmMessage)) this.#vitals.recordFalseAlarm(node, line)
+    this.#memoryAndRepairMonitor = new MemoryAndRepairMonitor(cluster, now)
+    cluster.beforeProcessEnd = () => this.#memoryAndRepairMonitor.sample()
+    cluster.onOutputLine = (node, line) => {
+      if (line.includes(falseAlarmMessage)) this.#memoryAndRepairMonitor.recordFalseAlarm(node, line)
       if (internalErrorPattern.test(line)) this.#loggedErrors.push({ time: now(), client: node, text: line })
       if (threadEndedPattern.test(line))
         cluster.onCrash({ node, exitDescription: 'lost a client thread', output: line })
@@ -241,7 +241,7 @@ class ChaosRun {
     for (const id of cluster.ids) cluster.start(id)
     await cluster.waitUntilAllServe(recoverySeconds)
     const initialResources = await resourcesOf(cluster, 'n1')
-    using _sampling = setInterval(() => this.#vitals.sample(), 250)
+    using _sampling = setInterval(() => this.#memoryAndRepairMonitor.sample(), 250)
     this.#startTime = performance.now()
     const { command } = this.#options
     if (command === undefined) await this.#workload.writeLargeKeys()
@@ -272,8 +272,8 @@ class ChaosRun {
     this.#listener.log('reading everything through every node')
     const finalFindings = await this.#runFinalChecks(initialResources)
     await this.observer.stop()
-    this.#vitals.sample()
-    const { repairs, peakMemoryBytes } = this.#vitals
+    this.#memoryAndRepairMonitor.sample()
+    const { repairs, peakMemoryBytes } = this.#memoryAndRepairMonitor
     const { listings, watches } = this.#readers
     const { splitBrains } = this.observer
     const findings: RunFindings = {
@@ -284,7 +284,7 @@ class ChaosRun {
         ...this.#clientLoops.unexpectedResponses,
         ...this.#loggedErrors,
       ],
-      streams: { listings, watches, abandonedWrites: this.abortingClients.abandonedWrites },
+      listingsAndWatches: { listings, watches, abandonedWrites: this.abortingClients.abandonedWrites },
       repairs,
       peakMemoryBytes,
       crashes: this.#crashes,
@@ -304,9 +304,12 @@ class ChaosRun {
     // restart nodes, and a restart releases the leaked resources that the final check looks for.
     const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
     for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames })) {
-      if (!step.isFixedFirstStep && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs)
+      if (
+        !step.isFixedFirstStep &&
+        this.#now() + step.pauseBeforeMs + step.faultMs > faultDeadline - faultFreeEndMs
+      )
         break
-      if (!(await this.#wait(step.gapMs))) return
+      if (!(await this.#wait(step.pauseBeforeMs))) return
       const stepRecord = await this.#runStep(step)
       this.#steps.push(stepRecord)
       if (stepRecord.failure !== undefined) return
@@ -326,40 +329,44 @@ class ChaosRun {
       TRIVET_REDIS_URL: redisUrl,
       REDIS_URL: redisUrl,
     }
-    this.command = await runCommand(command, { env, now: () => this.#now(), signal: this.#options.signal })
+    this.userCommandRecord = await runCommand(command, {
+      env,
+      now: () => this.#now(),
+      signal: this.#options.signal,
+    })
     this.#commandEnded.abort()
   }
 
   async #runStep(step: FaultStep): Promise<StepRecord> {
-    this.#vitals.sample()
+    this.#memoryAndRepairMonitor.sample()
     const startedAtMs = this.#now()
-    const effects: Effect[] = []
+    const injectedFaults: InjectedFault[] = []
     const injections: StepRecord['injections'][number][] = []
     let failure: string | undefined
     try {
       for (const injection of step.injections) {
         this.#currentFault = injection.fault
-        const effect = await this.#beginInjection(injection)
-        effects.push(effect)
+        const injectedFault = await this.#beginInjection(injection)
+        injectedFaults.push(injectedFault)
         const { fault } = injection
         injections.push({
           fault,
-          description: effect.description,
-          nodes: effect.nodes,
-          corruption: effect.corruption,
+          description: injectedFault.description,
+          nodes: injectedFault.nodes,
+          corruption: injectedFault.corruption,
           staysAvailable: faultNamed(fault).staysAvailable,
         })
         this.#currentFault = injections.map((one) => `${one.fault}: ${one.description}`).join(' with ')
-        this.#listener.log(`${step.number}. ${fault}: ${effect.description}`)
+        this.#listener.log(`${step.number}. ${fault}: ${injectedFault.description}`)
       }
       await this.#wait(step.faultMs)
-      for (const { waitForReaction } of effects) await waitForReaction?.()
+      for (const { waitForReaction } of injectedFaults) await waitForReaction?.()
     } catch (error) {
       failure = `${step.injections.map(({ fault }) => fault).join(' with ')}: ${String(error)}`
     }
     const healedAtMs = this.#now()
     this.#currentFault = 'recovering'
-    for (const { heal } of effects) {
+    for (const { heal } of injectedFaults) {
       try {
         await heal()
       } catch (error) {
@@ -376,7 +383,7 @@ class ChaosRun {
     return failure === undefined ? stepRecord : { ...stepRecord, failure }
   }
 
-  async #beginInjection(injection: Injection): Promise<Effect> {
+  async #beginInjection(injection: PlannedFault): Promise<InjectedFault> {
     const targets = await FaultTargets.choose(this.#cluster, injection)
     return faultNamed(injection.fault).begin(targets)
   }

@@ -17,7 +17,7 @@ export const limits = { keyBytes: 4096, valueBytes: MiB }
  * How often a node checks its free disk space, in milliseconds. Production checks every 10 s, which is too
  * slow for a test in real time.
  */
-export const spaceCheckMs = 250
+export const freeSpaceCheckIntervalMs = 250
 
 type ClusterNodeOptions = Pick<MachineOptions, 'world' | 'network' | 'id' | 'settings'> & {
   readonly faults: ActiveFaults
@@ -53,12 +53,12 @@ export class ClusterNode {
       // Always let the cluster time jump forward with the wall clocks. A real cluster allows that only
       // briefly after all nodes were down, because real clocks can be wrong. Simulated clocks are always
       // correct.
-      settling: Number.POSITIVE_INFINITY,
+      clockSettlingMs: Number.POSITIVE_INFINITY,
       segmentBytes: MiB / 4,
       bounds: {},
       dependencies: {
         keepBytes: 4 * MiB,
-        spaceCheckMs,
+        spaceCheckMs: freeSpaceCheckIntervalMs,
         freeBytes: async () => (faults.has('fillDisk', id) ? 0 : 2 ** 40),
       },
       onStart: (node) => void this.#serve(node).catch(this.#reportFailure),
@@ -109,7 +109,7 @@ export class ClusterNode {
       const servers = [...(this.#servers?.values() ?? [])]
       this.#servers = undefined
       this.#options.onListening?.(this.id, false)
-      for (const { server } of this.#connections) server.destroy()
+      for (const { serverSocket: server } of this.#connections) server.destroy()
       this.#previousProcessStopped = Promise.all([
         this.#machine.crash(),
         ...servers.map((server) => server.close()),
@@ -127,8 +127,8 @@ export class ClusterNode {
     if (server === undefined) return undefined
     const connection = new Connection(link, () => this.#connections.delete(connection))
     this.#connections.add(connection)
-    server.accept(connection.server)
-    return connection.client
+    server.accept(connection.serverSocket)
+    return connection.clientSocket
   }
 
   async #serve(node: Node): Promise<void> {

@@ -13,7 +13,7 @@ export type LinkConditions = {
    * Called with each chunk of bytes that reaches the node. If it returns true, the connection closes instead
    * of delivering the next response.
    */
-  readonly losesResponse: (request: Buffer) => boolean
+  readonly shouldLoseResponse: (request: Buffer) => boolean
 }
 
 type Segment = Buffer | 'end' | 'close'
@@ -22,43 +22,44 @@ type Segment = Buffer | 'end' | 'close'
 const windowBytes = 4 * 1024 * 1024
 
 export class Connection {
-  readonly client: MemorySocket
-  readonly server: MemorySocket
-  readonly #requests: OneWayChannel
-  readonly #responses: OneWayChannel
+  readonly clientSocket: MemorySocket
+  readonly serverSocket: MemorySocket
+  readonly #requestChannel: OneWayChannel
+  readonly #responseChannel: OneWayChannel
 
   /**
    * Calls `onClose` when the node has closed the connection and all remaining bytes have reached the client.
    */
   constructor(link: LinkConditions, onClose: () => void) {
     let losesResponse = false
-    this.#requests = new OneWayChannel(link, (segment) => {
-      if (segment === 'close') this.server.destroy()
-      else if (segment !== 'end') losesResponse ||= !this.server.destroyed && link.losesResponse(segment)
-      return this.server.receive(segment)
+    this.#requestChannel = new OneWayChannel(link, (segment) => {
+      if (segment === 'close') this.serverSocket.destroy()
+      else if (segment !== 'end')
+        losesResponse ||= !this.serverSocket.destroyed && link.shouldLoseResponse(segment)
+      return this.serverSocket.receive(segment)
     })
-    this.#responses = new OneWayChannel(link, (segment) => {
+    this.#responseChannel = new OneWayChannel(link, (segment) => {
       if (segment === 'close') onClose()
-      return this.client.receive(segment)
+      return this.clientSocket.receive(segment)
     })
-    this.client = new MemorySocket(this.#responses, (segment, done) => {
+    this.clientSocket = new MemorySocket(this.#responseChannel, (segment, done) => {
       // Drop the undelivered request if the client closes its socket while the link is cut, because real TCP
       // stops retransmitting then.
-      if (typeof segment === 'string' && link.isCut()) this.#requests.discardQueued()
-      this.#requests.send(segment, done)
+      if (typeof segment === 'string' && link.isCut()) this.#requestChannel.discardQueued()
+      this.#requestChannel.send(segment, done)
     })
-    this.server = new MemorySocket(this.#requests, (segment, done) => {
+    this.serverSocket = new MemorySocket(this.#requestChannel, (segment, done) => {
       if (!losesResponse || typeof segment === 'string' || isHttp100Continue(segment))
-        return this.#responses.send(segment, done)
-      this.server.destroy()
+        return this.#responseChannel.send(segment, done)
+      this.serverSocket.destroy()
       done()
     })
   }
 
   /** Resumes delivery in both directions. Call it whenever the active faults have changed. */
   scheduleDelivery(): void {
-    this.#requests.scheduleDelivery()
-    this.#responses.scheduleDelivery()
+    this.#requestChannel.scheduleDelivery()
+    this.#responseChannel.scheduleDelivery()
   }
 }
 

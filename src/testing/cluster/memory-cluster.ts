@@ -17,7 +17,7 @@ import { MemoryNetwork } from '../simulator/memory-network.ts'
 import type { Random } from '../simulator/random.ts'
 import type { World } from '../simulator/world.ts'
 import type { SimulateOptions, StoryEntry } from '../types.ts'
-import { ClusterNode, limits, spaceCheckMs } from './cluster-node.ts'
+import { ClusterNode, freeSpaceCheckIntervalMs, limits } from './cluster-node.ts'
 import { ActiveFaults, describeFault, type Fault } from './faults.ts'
 import { memoryFetch } from './memory-fetch.ts'
 import { type Protocol, restProtocol } from './protocols.ts'
@@ -63,7 +63,7 @@ export class MemoryCluster implements Controls {
   readonly #randomSources: { readonly user: Random; readonly faults: Random; readonly latency: Random }
   readonly #network: MemoryNetwork
   readonly #members: readonly ClusterNode[]
-  readonly #voters: readonly string[]
+  readonly #voterIds: readonly string[]
   readonly #readReplicas: readonly NodeAddress[]
   readonly #faults = new ActiveFaults(() => this.#applyFaults())
   /** The names of the clients that the test has created or that have connected. */
@@ -73,7 +73,7 @@ export class MemoryCluster implements Controls {
    * The time from which `elapsedMs` counts: when the cluster became ready. Each clock jump is added to it, so
    * that jumps do not count as elapsed time.
    */
-  #originTime: number
+  #elapsedTimeOrigin: number
   #lastLeader: string | undefined
   #hasRandomFaults = true
   /**
@@ -85,11 +85,11 @@ export class MemoryCluster implements Controls {
   constructor(options: SimulateOptions, environment: ClusterEnvironment) {
     const { world, token, endpoints, redisHosts, hasLatency, roundTripMs } = environment
     this.nodes = nodeNames(options)
-    this.#voters = nodeNames({ nodes: options.nodes })
+    this.#voterIds = nodeNames({ nodes: options.nodes })
     this.#options = options
     this.#environment = environment
     this.#world = world
-    this.#originTime = world.now
+    this.#elapsedTimeOrigin = world.now
     this.#randomSources = { user: world.random(), faults: world.random(), latency: world.random() }
     this.#network = new MemoryNetwork({
       seed: world.seed,
@@ -118,9 +118,9 @@ export class MemoryCluster implements Controls {
       faults: this.#faults,
       onLog: () => this.#recordLeaderChange(),
     }
-    this.#readReplicas = settings.nodes.slice(this.#voters.length)
+    this.#readReplicas = settings.nodes.slice(this.#voterIds.length)
     const nodesKnownTo = (nodeId: string) =>
-      settings.nodes.filter(({ id }) => id === nodeId || this.#voters.includes(id))
+      settings.nodes.filter(({ id }) => id === nodeId || this.#voterIds.includes(id))
     this.#members = this.nodes.map(
       (id, index) =>
         new ClusterNode({
@@ -133,7 +133,7 @@ export class MemoryCluster implements Controls {
 
   /** Milliseconds since the cluster became ready, not counting clock jumps. */
   get elapsedMs(): number {
-    return this.#world.now - this.#originTime
+    return this.#world.now - this.#elapsedTimeOrigin
   }
 
   /** The nodes that accept connections and are not paused. */
@@ -143,7 +143,7 @@ export class MemoryCluster implements Controls {
 
   /** Starts the nodes, and waits until they accept every kind of command. */
   async bootstrap(): Promise<void> {
-    const voters = this.#members.slice(0, this.#voters.length)
+    const voters = this.#members.slice(0, this.#voterIds.length)
     for (const voter of voters) voter.applyFaults()
     const leader = await this.#waitFor(
       'The cluster did not start',
@@ -177,7 +177,7 @@ export class MemoryCluster implements Controls {
     await this.ready()
     this.#clients.clear()
     this.#story = []
-    this.#originTime = this.#world.now
+    this.#elapsedTimeOrigin = this.#world.now
     this.#lastLeader = this.#leader?.id
     this.#injectRandomFaults().catch(onError)
   }
@@ -209,7 +209,7 @@ export class MemoryCluster implements Controls {
       delayMs: () => this.#drawLatencyMs() + faults.delayMs(client, node),
       isCut: () => faults.isCut(client, node),
       isPaused: () => faults.has('pause', node),
-      losesResponse: (request) => isWrite(request) && faults.takeLostResponse(client, node),
+      shouldLoseResponse: (request) => isWrite(request) && faults.takeLostResponse(client, node),
     })
   }
 
@@ -332,7 +332,7 @@ export class MemoryCluster implements Controls {
     const ms = Math.ceil(durationToMs(duration))
     await this.#world.sleep(waitBeforeJumpMs)
     this.#recordEvent(`jump ${formatDuration(ms)}`)
-    this.#originTime += ms
+    this.#elapsedTimeOrigin += ms
     this.#world.skip(ms)
     // Make the leader update the cluster time at once. Each update corrects that time toward the nodes' wall
     // clocks, by up to a tenth of the time since the previous update. If a status message from before the
@@ -375,7 +375,7 @@ export class MemoryCluster implements Controls {
     )
     // Wait until each node has run its periodic check of free space. A node acts on the other nodes' reports
     // of full disks only during that check.
-    await this.#world.sleep(spaceCheckMs * 1.1)
+    await this.#world.sleep(freeSpaceCheckIntervalMs * 1.1)
   }
 
   /**
@@ -467,7 +467,7 @@ export class MemoryCluster implements Controls {
   }
 
   #isMajority(nodes: readonly ClusterNode[]): boolean {
-    return nodes.filter(({ id }) => this.#voters.includes(id)).length > this.#voters.length / 2
+    return nodes.filter(({ id }) => this.#voterIds.includes(id)).length > this.#voterIds.length / 2
   }
 
   #recordLeaderChange(): void {

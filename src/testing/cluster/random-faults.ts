@@ -24,14 +24,14 @@ type ScheduledFault = {
  * The possible durations of a fault. Some are shorter and some longer than each of the timeouts that matter:
  * an election (1 to 2 s), an SDK call (5 s), and the default TTL of a lock (15 s).
  */
-const durationsMs = [200, 1500, 3000, 7000, 7000, 20_000]
+const faultDurationsMs = [200, 1500, 3000, 7000, 7000, 20_000]
 
 export function* scheduleFaults(random: Random, kinds: readonly FaultKind[]): Generator<ScheduledFault> {
   for (let number = 1, endMs = 0; kinds.length > 0; number++) {
     // Draw the gap before the fault, so that each order of magnitude is equally likely. The first gap is at
     // most 200 ms, because many tests are short and would otherwise end before any fault.
     const startMs = endMs + (number === 1 ? 200 : 3000) ** random.next()
-    endMs = startMs + random.pick(durationsMs)
+    endMs = startMs + random.pick(faultDurationsMs)
     const faultRandom = new Random(random.below(2 ** 32))
     yield {
       number,

@@ -45,7 +45,7 @@ export function checkLinearizability<S, O, R>(
     const searchResult = search(model, group, budget)
     if (searchResult.type === 'undecided') undecidedKeys.push(...keysOf(model, group))
     if (searchResult.type !== 'none') continue
-    const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.until), {
+    const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.lastRelevantStartTime), {
       remainingSteps: maxSteps / 5,
     })
     const steps = maxSteps - budget.remainingSteps
@@ -113,7 +113,8 @@ function minimizeViolation<S, O, R>(
     const grantedSteps = attemptBudget.remainingSteps
     const searchResult = search(model, weakerCalls, attemptBudget)
     budget.remainingSteps -= grantedSteps - attemptBudget.remainingSteps
-    if (searchResult.type === 'none') remainingCalls = callsStartedBy(weakerCalls, searchResult.until)
+    if (searchResult.type === 'none')
+      remainingCalls = callsStartedBy(weakerCalls, searchResult.lastRelevantStartTime)
     return searchResult.type === 'none'
   }
   const withResultsErased = (callsToErase: ReadonlySet<Call<O, R>>) =>
@@ -160,11 +161,11 @@ function renderViolation<S, O, R>(
   const shownCalls = [...minimalCalls, ...observedWrites].sort(
     (left, right) => left.invokedAt - right.invokedAt,
   )
-  const noteWidth = Math.max(...shownCalls.map(({ note }) => note?.length ?? 0))
+  const originWidth = Math.max(...shownCalls.map(({ originText }) => originText?.length ?? 0))
   const renderedLines = shownCalls.map((call) => {
     const linePrefix = minimalCalls.includes(call) ? '  ' : ' ('
     const text = model.describe(call.operation, call.result)
-    return `${linePrefix}${(call.note ?? '').padEnd(noteWidth)}  ${text}${minimalCalls.includes(call) ? '' : ')'}`
+    return `${linePrefix}${(call.originText ?? '').padEnd(originWidth)}  ${text}${minimalCalls.includes(call) ? '' : ')'}`
   })
   const keys = keysOf(model, allCalls).join(', ')
   return [`No order explains these calls on ${keys}:`, ...renderedLines].join('\n')

@@ -94,12 +94,12 @@ export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result
     const { operation, client, node, time, maxStale } = event
     const endTimeText = callEnd === undefined ? '' : callEnd.event.time.toFixed(1)
     const stalenessText = maxStale === undefined ? '' : `, maxStale ${maxStale} ms`
-    const note = `${client} at ${node}, ${time.toFixed(1)}–${endTimeText} ms${stalenessText}`
+    const originText = `${client} at ${node}, ${time.toFixed(1)}–${endTimeText} ms${stalenessText}`
     const result = callEnd?.event.type === 'ok' ? callEnd.event.result : undefined
     const returnedAt =
       callEnd === undefined || result === undefined ? Number.POSITIVE_INFINITY : callEnd.index
     const invokedAt = maxStale === undefined ? index : positionAt(events, time - maxStale, index)
-    calls.push({ operation, result, invokedAt, returnedAt, note })
+    calls.push({ operation, result, invokedAt, returnedAt, originText })
   }
   return calls
 }

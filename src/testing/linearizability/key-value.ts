@@ -36,7 +36,7 @@ export type KeyOperation =
   | { readonly type: 'expire'; readonly key: string }
 
 /** One step of a transaction. No two steps of a transaction may have the same key. */
-export type Step = Exclude<KeyOperation, { type: 'expire' }> & {
+export type TransactionStep = Exclude<KeyOperation, { type: 'expire' }> & {
   readonly condition?: undefined
   readonly withHistory?: undefined
 }
@@ -44,7 +44,7 @@ export type Step = Exclude<KeyOperation, { type: 'expire' }> & {
 /** Executes all steps atomically if the condition `when` is met, and no step otherwise. */
 export type Transaction = {
   readonly type: 'transaction'
-  readonly steps: readonly Step[]
+  readonly steps: readonly TransactionStep[]
   readonly when?: { readonly key: string; readonly condition: Condition }
 }
 
@@ -109,7 +109,7 @@ const unwrittenState: KeyState = { value: undefined, version: 0, isVersionExact:
 const unreadValue = '\u0000unread'
 
 export const keyValueModel: Model<State, Operation, Result> = {
-  initial: new Map(),
+  initialState: new Map(),
 
   step(state, operation, result) {
     if (operation.type === 'transaction') return stepTransaction(state, operation, result)

@@ -20,12 +20,12 @@ export type Call<O, R> = {
   /** When the call ended. Infinity if `result` is undefined. */
   readonly returnedAt: number
   /** The client, the node and the time of the call, for the report of a violation. */
-  readonly note?: string
+  readonly originText?: string
 }
 
 /** `S` is the type of states, `O` of operations, and `R` of results. All of them are immutable. */
 export type Model<S, O, R> = {
-  readonly initial: S
+  readonly initialState: S
   /**
    * Returns the state after an operation with this result, or `illegal` if the operation cannot have that
    * result in this state. If the operation changes nothing, the same state object is returned.

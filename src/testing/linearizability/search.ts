@@ -16,7 +16,7 @@ import { type Call, illegal, type Model } from './model.ts'
 export type SearchResult =
   | { readonly type: 'order' }
   /** No legal order exists. The calls that started at or before the time `until` are enough to prove that. */
-  | { readonly type: 'none'; readonly until: number }
+  | { readonly type: 'none'; readonly lastRelevantStartTime: number }
   | { readonly type: 'undecided' }
 
 /** How many more steps a search may take. A step is one evaluation of the model. */
@@ -25,10 +25,10 @@ export type StepBudget = { remainingSteps: number }
 type CompletedCall<O, R> = Call<O, R> & { readonly result: R }
 
 /**
- * A group of calls that have an unknown outcome and the same operation. `invokedAt` has their start times, in
+ * A group of calls that have an unknown outcome and the same operation. `invocationTimes` has their start times, in
  * ascending order.
  */
-type UnknownOutcomeGroup<O> = { readonly operation: O; readonly invokedAt: readonly number[] }
+type UnknownOutcomeGroup<O> = { readonly operation: O; readonly invocationTimes: readonly number[] }
 
 type SearchPosition<S> = {
   readonly state: S
@@ -88,7 +88,7 @@ class Search<S, O, R> {
    * transaction's condition.
    */
   readonly #keysAffectingUnknownCalls: ReadonlySet<string>
-  #furthestIndex = 0
+  #furthestUnplacedIndex = 0
 
   constructor(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: StepBudget) {
     this.#model = model
@@ -102,13 +102,13 @@ class Search<S, O, R> {
     )
     this.#keysOfMultiKeyUnknownCalls = multiKeyGroups.map(({ operation }) => model.keys(operation))
     this.#keysAffectingUnknownCalls = new Set(
-      multiKeyGroups.flatMap(({ operation }) => model.requiredKeys(model.initial, operation, undefined)),
+      multiKeyGroups.flatMap(({ operation }) => model.requiredKeys(model.initialState, operation, undefined)),
     )
   }
 
   run(): SearchResult {
     const start: SearchPosition<S> = {
-      state: this.#model.initial,
+      state: this.#model.initialState,
       firstUnplacedIndex: 0,
       placedLaterIndexes: [],
       placedUnknownCounts: this.#unknownOutcomeGroups.map(() => 0),
@@ -117,14 +117,15 @@ class Search<S, O, R> {
     for (let next: SearchPosition<S> | undefined = start; ; ) {
       if (next !== undefined) {
         const position = this.#placeReadOnlyCalls(next)
-        this.#furthestIndex = Math.max(this.#furthestIndex, position.firstUnplacedIndex)
+        this.#furthestUnplacedIndex = Math.max(this.#furthestUnplacedIndex, position.firstUnplacedIndex)
         if (position.firstUnplacedIndex === this.#completedCalls.length) return { type: 'order' }
         if (!this.#isDeadEnd(position) && this.#visitIfNew(position))
           stack.push({ position, triedSuccessorCount: 0 })
       }
       if (this.#budget.remainingSteps <= 0) return { type: 'undecided' }
       const frame = stack.at(-1)
-      if (frame === undefined) return { type: 'none', until: this.#endTimeOf(this.#furthestIndex) }
+      if (frame === undefined)
+        return { type: 'none', lastRelevantStartTime: this.#endTimeOf(this.#furthestUnplacedIndex) }
       next = this.#nextSuccessor(frame)
       if (next === undefined) stack.pop()
     }
@@ -212,7 +213,7 @@ class Search<S, O, R> {
   #placeUnknownOutcomeCall(position: SearchPosition<S>, groupIndex: number): SearchPosition<S> | undefined {
     const group = this.#unknownOutcomeGroups[groupIndex]
     const placedCount = position.placedUnknownCounts[groupIndex] ?? 0
-    const invokedAt = group?.invokedAt[placedCount]
+    const invokedAt = group?.invocationTimes[placedCount]
     if (
       group === undefined ||
       invokedAt === undefined ||
@@ -332,15 +333,16 @@ function isCompleted<O, R>(call: Call<O, R>): call is CompletedCall<O, R> {
 }
 
 function groupUnknownOutcomeCalls<O, R>(calls: readonly Call<O, R>[]): UnknownOutcomeGroup<O>[] {
-  const groupByOperation = new Map<string, { readonly operation: O; readonly invokedAt: number[] }>()
+  const groupByOperation = new Map<string, { readonly operation: O; readonly invocationTimes: number[] }>()
   for (const { operation, result, invokedAt } of calls) {
     if (result !== undefined) continue
     const operationJson = JSON.stringify(operation)
-    const group = groupByOperation.get(operationJson) ?? { operation, invokedAt: [] }
+    const group = groupByOperation.get(operationJson) ?? { operation, invocationTimes: [] }
     groupByOperation.set(operationJson, group)
-    group.invokedAt.push(invokedAt)
+    group.invocationTimes.push(invokedAt)
   }
-  for (const { invokedAt } of groupByOperation.values()) invokedAt.sort((left, right) => left - right)
+  for (const { invocationTimes } of groupByOperation.values())
+    invocationTimes.sort((left, right) => left - right)
   return [...groupByOperation.values()]
 }
 

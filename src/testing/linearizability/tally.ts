@@ -5,26 +5,30 @@ import type { HistoryEvent } from './history.ts'
 import { singleKeyPartsOf } from './key-value.ts'
 
 /** The range of valid final values of a counter, and the number of its acknowledged increments. */
-export type Tally = { readonly min: number; readonly max: number; readonly acknowledged: number }
+export type CounterTally = {
+  readonly minValue: number
+  readonly maxValue: number
+  readonly acknowledgedIncrements: number
+}
 
-const emptyTally: Tally = { min: 0, max: 0, acknowledged: 0 }
+const emptyTally: CounterTally = { minValue: 0, maxValue: 0, acknowledgedIncrements: 0 }
 
 /**
  * Computes the range of valid final values for each counter. A key counts as a counter if the history only
  * reads and increments it. All increments must be positive.
  */
-export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, Tally> {
+export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, CounterTally> {
   const pendingIncrements = new Map<number, readonly { readonly key: string; readonly by: number }[]>()
   const nonCounterKeys = new Set<string>()
-  const tallies = new Map<string, Tally>()
-  const addToTallies = (call: number, tallyOfIncrement: (by: number) => Tally): void => {
+  const tallies = new Map<string, CounterTally>()
+  const addToTallies = (call: number, tallyOfIncrement: (by: number) => CounterTally): void => {
     for (const increment of pendingIncrements.get(call) ?? []) {
-      const { min, max, acknowledged } = tallies.get(increment.key) ?? emptyTally
+      const { minValue, maxValue, acknowledgedIncrements } = tallies.get(increment.key) ?? emptyTally
       const addedTally = tallyOfIncrement(increment.by)
       tallies.set(increment.key, {
-        min: min + addedTally.min,
-        max: max + addedTally.max,
-        acknowledged: acknowledged + addedTally.acknowledged,
+        minValue: minValue + addedTally.minValue,
+        maxValue: maxValue + addedTally.maxValue,
+        acknowledgedIncrements: acknowledgedIncrements + addedTally.acknowledgedIncrements,
       })
     }
     pendingIncrements.delete(call)
@@ -39,10 +43,11 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
       for (const { type, key } of parts) if (type !== 'get' && type !== 'increment') nonCounterKeys.add(key)
     } else if (event.type === 'fail' || (event.type === 'ok' && event.result.type === 'declined')) {
       addToTallies(event.call, () => emptyTally)
-    } else if (event.type === 'ok') addToTallies(event.call, (by) => ({ min: by, max: by, acknowledged: 1 }))
+    } else if (event.type === 'ok')
+      addToTallies(event.call, (by) => ({ minValue: by, maxValue: by, acknowledgedIncrements: 1 }))
   }
   for (const call of [...pendingIncrements.keys()])
-    addToTallies(call, (by) => ({ min: 0, max: by, acknowledged: 0 }))
+    addToTallies(call, (by) => ({ minValue: 0, maxValue: by, acknowledgedIncrements: 0 }))
   for (const key of nonCounterKeys) tallies.delete(key)
   return tallies
 }
@@ -52,11 +57,11 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
  * undefined if the key is missing.
  */
 export function describeMiscount(
-  { min, max, acknowledged }: Tally,
+  { minValue, maxValue, acknowledgedIncrements }: CounterTally,
   value: string | undefined,
 ): string | undefined {
   const actualCount = Number(value ?? 0)
-  if (actualCount >= min && actualCount <= max) return undefined
-  const expectedText = min === max ? `${min}` : `${min} to ${max}`
-  return `is ${value ?? 'absent'} instead of ${expectedText}, after ${acknowledged} acknowledged increments`
+  if (actualCount >= minValue && actualCount <= maxValue) return undefined
+  const expectedText = minValue === maxValue ? `${minValue}` : `${minValue} to ${maxValue}`
+  return `is ${value ?? 'absent'} instead of ${expectedText}, after ${acknowledgedIncrements} acknowledged increments`
 }

@@ -7,7 +7,7 @@ import type { Addresses, Cluster } from '../types.ts'
 export type ClusterMethod = keyof Controls | 'start' | 'close' | 'addresses'
 
 export type ClusterCall = {
-  readonly cluster: number
+  readonly clusterId: number
   readonly method: ClusterMethod
   readonly args: readonly unknown[]
 }

@@ -42,19 +42,17 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Runnin
   const clients: Client[] = []
   const callSync = (method: ClusterMethod, args: readonly unknown[]) => {
     closeController.signal.throwIfAborted()
-    return thread.callSync({ cluster: clusterId, method, args })
+    return thread.callSync({ clusterId, method, args })
   }
   const call = (method: ClusterMethod, args: readonly unknown[]) =>
-    thread.call({ cluster: clusterId, method, args }, closeController.signal)
+    thread.call({ clusterId, method, args }, closeController.signal)
   const addresses = (client: string) => callSync('addresses', [client]) as Addresses
   const shutDown = async () => {
     closeController.abort(
       new Error('The cluster is closed, so its calls must come before close() and be awaited'),
     )
     await Promise.all(clients.map((client) => client.close()))
-    await thread
-      .call({ cluster: clusterId, method: 'close', args: [] })
-      .finally(() => thread.unregisterCluster())
+    await thread.call({ clusterId, method: 'close', args: [] }).finally(() => thread.unregisterCluster())
   }
   let closePromise: Promise<void> | undefined
   const close = (): Promise<void> => {

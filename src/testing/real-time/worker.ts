@@ -18,15 +18,15 @@ process.on('uncaughtException', (cause) => {
   for (const cluster of clusters.values()) cluster.fail(error)
 })
 
-parentPort?.on('message', async ({ cluster: id, method, args, port, doneFlag }: WorkerRequest) => {
-  if (method === 'start') clusters.set(id, new ServedCluster(args[0] as ClusterOptions))
+parentPort?.on('message', async ({ clusterId, method, args, port, doneFlag }: WorkerRequest) => {
+  if (method === 'start') clusters.set(clusterId, new ServedCluster(args[0] as ClusterOptions))
   let response: WorkerResponse
   try {
-    response = { value: await clusters.get(id)?.call(method, args) }
+    response = { value: await clusters.get(clusterId)?.call(method, args) }
   } catch (error) {
     response = { error }
   }
-  if (method === 'close') clusters.delete(id)
+  if (method === 'close') clusters.delete(clusterId)
   port.postMessage(response)
   if (doneFlag === undefined) return
   Atomics.store(doneFlag, 0, 1)

@@ -32,7 +32,7 @@ export type MachineOptions = {
   readonly sizes?: LimitsAndThresholds
   readonly segmentBytes: number | undefined
   /**
-   * The limits of the node's queues. Default: `narrowBounds`, which are small enough for a few clients to
+   * The limits of the node's queues. Default: `smallQueueBounds`, which are small enough for a few clients to
    * reach.
    */
   readonly bounds?: Partial<QueueBounds>
@@ -67,7 +67,7 @@ export type MachineOptions = {
    * After a restart of all nodes, the cluster time may jump forward with the wall clocks for this many
    * milliseconds. See `ClusterTimeOptions`.
    */
-  readonly settling: number | undefined
+  readonly clockSettlingMs: number | undefined
   /** Called when the node's process exits on its own, or fails to start. */
   readonly onExit: (machine: Machine, error: Error) => void
 }
@@ -78,7 +78,7 @@ export type MachineOptions = {
  */
 type LiveState = {
   readonly path: string
-  readonly directory: object
+  readonly directoryIdentity: object
   readonly state: MemoryState
   readonly level: StateLevel
 }
@@ -111,14 +111,14 @@ const trackedBatchCount = 64
  * A simulated node keeps only this many bytes of its Raft log when it compacts the log, so that even a short
  * run compacts.
  */
-const keepBytes = 1024
-const reserveBytes = 4096
+const logBytesKeptAfterCompaction = 1024
+const diskReserveBytes = 4096
 
 /**
  * Limits on the node's queues of commands, small enough that a few simulated clients reach them. They have
  * the same proportions to each other as the real limits.
  */
-export const narrowBounds = {
+export const smallQueueBounds = {
   entryBytes: 1024,
   appendBytes: 1024,
   windowBytes: 8 * 1024,
@@ -128,7 +128,7 @@ export const narrowBounds = {
   cacheBytes: 16 * 1024,
 }
 
-const verifiedMessage = 'the stored data is intact'
+const stateVerifiedLogMessage = 'the stored data is intact'
 
 type LogLine = { readonly msg?: string; readonly event?: LogEvent }
 
@@ -157,7 +157,7 @@ export class Machine {
    * The simulated LevelDB of each state directory, keyed by the directory's identity. A directory that was
    * removed and created again has a new identity, so it starts without a LevelDB.
    */
-  #states = new Map<object, MemoryState>()
+  #stateByDirectory = new Map<object, MemoryState>()
   readonly #levelByDirectory = new WeakMap<object, StateLevel>()
   #stateDirectory = { name: '', path: '' }
   #node: Node | undefined
@@ -241,14 +241,14 @@ export class Machine {
 
   /** The simulated LevelDB of each state directory. */
   get states(): ReadonlyMap<object, MemoryState> {
-    return this.#states
+    return this.#stateByDirectory
   }
 
   /** Replaces the disk with a new one that has only an empty data directory. */
   async format(): Promise<void> {
     this.#isChangingDisk = true
     this.#disk = this.#newDisk()
-    this.#states = new Map()
+    this.#stateByDirectory = new Map()
     await this.#disk.makeDirectory(dataDirectory)
     await this.#disk.syncDirectory('/')
     this.#isChangingDisk = false
@@ -261,7 +261,7 @@ export class Machine {
     return {
       disk,
       states: await restartStates(
-        [...this.#states].filter(([directory]) => presentDirectories.has(directory)),
+        [...this.#stateByDirectory].filter(([directory]) => presentDirectories.has(directory)),
       ),
     }
   }
@@ -269,7 +269,7 @@ export class Machine {
   /** Restores a copy of the data directory. The process must not be running. */
   async putBack({ disk, states }: DirectoryCopy): Promise<void> {
     this.#disk.putBack(disk)
-    this.#states = await restartStates([...states])
+    this.#stateByDirectory = await restartStates([...states])
   }
 
   /**
@@ -303,10 +303,10 @@ export class Machine {
     const name = this.#node?.internals?.wal.base.directory
     if (name === undefined || !this.hasState) return undefined
     const path = `${dataDirectory}/${name}`
-    const directory = this.#disk.directoryAt(path)
-    const state = this.#states.get(directory)
-    const level = this.#levelByDirectory.get(directory)
-    return state === undefined || level === undefined ? undefined : { path, directory, state, level }
+    const directoryIdentity = this.#disk.directoryAt(path)
+    const state = this.#stateByDirectory.get(directoryIdentity)
+    const level = this.#levelByDirectory.get(directoryIdentity)
+    return state === undefined || level === undefined ? undefined : { path, directoryIdentity, state, level }
   }
 
   start(): void {
@@ -360,14 +360,14 @@ export class Machine {
         // Report the node's thread as 90% busy. A busy node throttles the snapshots that it sends, so the
         // simulator tests that code too.
         eventLoopBusyMs: () => world.now * 0.9,
-        bounds: this.#options.bounds ?? narrowBounds,
+        bounds: this.#options.bounds ?? smallQueueBounds,
       },
       clock,
       freeBytes: async () => 2 ** 40,
-      settling: this.#options.settling,
+      settling: this.#options.clockSettlingMs,
       segmentBytes: this.#options.segmentBytes,
-      keepBytes,
-      reserveBytes,
+      keepBytes: logBytesKeptAfterCompaction,
+      reserveBytes: diskReserveBytes,
       drawSalt: () => 1 + random.below(2 ** 32 - 1),
       generateClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
       watchLog: this.#options.watchLog,
@@ -381,7 +381,7 @@ export class Machine {
             // the message, and giving a log line an event name should not change the hash.
             world.transcript.write(`${id} says ${line.replace(/"event":"[^"]*",/, '').trimEnd()}`)
             const { msg: message = '', event }: LogLine = JSON.parse(line)
-            if (message === verifiedMessage) this.hasVerifiedState = true
+            if (message === stateVerifiedLogMessage) this.hasVerifiedState = true
             this.#options.onLog(this, message, event)
           },
         },
@@ -417,7 +417,7 @@ export class Machine {
 
   async #openLevel(directory: string, nodeProcess: Process, clock: Clock): Promise<StateLevel> {
     const directoryIdentity = this.#disk.directoryAt(directory)
-    const existingState = this.#states.get(directoryIdentity)
+    const existingState = this.#stateByDirectory.get(directoryIdentity)
     // Reuse the directory's simulated LevelDB if it has one. A closed handle cannot be opened again, so
     // `restart` makes a new handle with the same data. That also clears an earlier write error.
     const state =
@@ -429,7 +429,7 @@ export class Machine {
             trackedBatchCount,
             syncs: this.#options.syncs ?? true,
           }))
-    this.#states.set(directoryIdentity, state)
+    this.#stateByDirectory.set(directoryIdentity, state)
     await state.open()
     const disk = nodeProcess.disk(this.#disk)
     const onViolation = (details: string) => {
@@ -454,15 +454,16 @@ export class Machine {
   async crash(): Promise<void> {
     this.#endProcess()
     this.#disk.crash()
-    for (const [name, state] of this.#states) this.#states.set(name, await state.restart())
+    for (const [name, state] of this.#stateByDirectory)
+      this.#stateByDirectory.set(name, await state.restart())
   }
 
   /** Cuts the machine's power. Any write that was not synced may be lost. */
   async losePower(): Promise<void> {
     this.#endProcess()
     this.#disk.losePower()
-    for (const [name, state] of this.#states) {
-      this.#states.set(name, await state.afterPowerLoss(this.#random.below(2 ** 31)))
+    for (const [name, state] of this.#stateByDirectory) {
+      this.#stateByDirectory.set(name, await state.afterPowerLoss(this.#random.below(2 ** 31)))
     }
   }
 
@@ -482,7 +483,7 @@ export class Machine {
 
   /** Replaces the contents of a LevelDB. The process must not be running. */
   replaceState(directory: object, state: MemoryState): void {
-    this.#states.set(directory, state)
+    this.#stateByDirectory.set(directory, state)
   }
 
   #endProcess(): void {

@@ -43,7 +43,7 @@ export type MemoryNetworkOptions = {
   /** The fraction of messages that are delivered twice. */
   readonly duplication?: number
   /** How long two nodes take to reconnect after they have lost their connection, in milliseconds. */
-  readonly reconnectDelay?: number
+  readonly reconnectDelayMs?: number
   /**
    * If true, nodes close the connections of unknown peers without sending a reason. A real member does that
    * when it has too many such connections, and a member of an earlier version almost always does.
@@ -54,7 +54,7 @@ export type MemoryNetworkOptions = {
    * commands that it has forwarded, and such a leader rejects the question as an invalid command. The
    * follower then forwards the commands again.
    */
-  readonly isOutdated?: boolean
+  readonly emulatesOlderLeaders?: boolean
   /**
    * Makes all nodes announce this command version as the highest that they support, as nodes of an earlier
    * release would. The cluster then keeps the rules of that version.
@@ -254,7 +254,9 @@ export class MemoryNetwork {
     const link = { from: from.self, to }
     this.#options.tap?.(from.self, to, message)
     const bytes = encodePeerMessage(
-      this.#withCommandVersion(this.#options.isOutdated === true ? asOlderLeaderMessage(message) : message),
+      this.#withCommandVersion(
+        this.#options.emulatesOlderLeaders === true ? asOlderLeaderMessage(message) : message,
+      ),
       link,
     )
     const lane = laneOf(message)
@@ -438,7 +440,7 @@ export class MemoryNetwork {
     this.#connections.delete(pairKey(dialer.self, listener.self))
     dialer.handlers?.disconnected(listener.self, { byUs: dialer === closedBy })
     listener.handlers?.disconnected(dialer.self, { byUs: listener === closedBy })
-    this.#scheduler.after(this.#options.reconnectDelay ?? 20, () => {
+    this.#scheduler.after(this.#options.reconnectDelayMs ?? 20, () => {
       this.updateConnections(dialer)
       this.updateConnections(listener)
     })

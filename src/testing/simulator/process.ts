@@ -24,7 +24,7 @@ export class Process {
   #isAlive = true
   readonly #random: Random
   /** While the process is paused: the events that have arrived, by their source. */
-  #backlog: Map<string, (() => void)[]> | undefined
+  #eventsWhileFrozen: Map<string, (() => void)[]> | undefined
   readonly #pendingRejections = new Set<(reason: Error) => void>()
 
   constructor(world: World) {
@@ -37,23 +37,23 @@ export class Process {
   }
 
   get isFrozen(): boolean {
-    return this.#backlog !== undefined
+    return this.#eventsWhileFrozen !== undefined
   }
 
   /** Pauses the process until `thaw`, like SIGSTOP. Its memory is kept. */
   freeze(): void {
-    this.#backlog ??= new Map()
+    this.#eventsWhileFrozen ??= new Map()
   }
 
   thaw(): void {
-    const backlog = this.#backlog
-    if (backlog === undefined) return
-    this.#backlog = undefined
+    const eventsWhileFrozen = this.#eventsWhileFrozen
+    if (eventsWhileFrozen === undefined) return
+    this.#eventsWhileFrozen = undefined
     // Deliver the queued events within this many milliseconds. The events of one socket keep their order, but
     // the sockets are served in a random order. Timers run last, because a node reads its waiting messages
     // before it counts a timer tick (`safety.md`, rule 13).
     const backlogDeliveryMs = 3
-    for (const [source, callbacks] of backlog) {
+    for (const [source, callbacks] of eventsWhileFrozen) {
       const delayMs = source === timerSource ? backlogDeliveryMs : this.#random.next() * backlogDeliveryMs
       for (const run of callbacks) this.#world.after(delayMs, () => this.dispatch(run, source))
     }
@@ -74,8 +74,8 @@ export class Process {
    */
   dispatch(run: () => void, source: string): void {
     if (!this.#isAlive) return
-    if (this.#backlog === undefined) run()
-    else this.#backlog.set(source, [...(this.#backlog.get(source) ?? []), run])
+    if (this.#eventsWhileFrozen === undefined) run()
+    else this.#eventsWhileFrozen.set(source, [...(this.#eventsWhileFrozen.get(source) ?? []), run])
   }
 
   /** Calls `run` after `ms` milliseconds. The returned function cancels the timer. */

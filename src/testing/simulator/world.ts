@@ -114,7 +114,7 @@ export class World {
    * event, and Node cannot do that from inside one.
    */
   run(options: {
-    readonly until: number
+    readonly deadline: number
     readonly done: () => boolean
     readonly afterEvent: () => void
   }): boolean {
@@ -122,9 +122,9 @@ export class World {
       drainMicrotasks()
       options.afterEvent()
       if (options.done()) return true
-      const event = this.queue.pop(options.until)
+      const event = this.queue.pop(options.deadline)
       if (event === undefined) {
-        this.#now = Math.max(this.#now, options.until)
+        this.#now = Math.max(this.#now, options.deadline)
         return false
       }
       this.#now = Math.max(this.#now, event.at)
@@ -164,10 +164,10 @@ class EventQueue {
   }
 
   /** Removes and returns the earliest event, if its time is at most `until`. */
-  pop(until: number): ScheduledEvent | undefined {
+  pop(deadline: number): ScheduledEvent | undefined {
     const heap = this.#heap
     const earliestEvent = heap[0]
-    if (earliestEvent === undefined || earliestEvent.at > until) return undefined
+    if (earliestEvent === undefined || earliestEvent.at > deadline) return undefined
     const lastEvent = heap.pop()
     if (lastEvent === undefined || heap.length === 0) return earliestEvent
     let heapIndex = 0

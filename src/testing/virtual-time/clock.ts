@@ -171,7 +171,7 @@ class VirtualTimer extends AsyncResource {
   /** Undefined once the timer is cleared. */
   #options: TimerOptions | undefined
   readonly #id: number
-  #generation = 0
+  #scheduleCount = 0
   #hasRef = true
 
   constructor(options: TimerOptions) {
@@ -182,10 +182,10 @@ class VirtualTimer extends AsyncResource {
   }
 
   refresh(): this {
-    const generation = ++this.#generation
+    const scheduleCount = ++this.#scheduleCount
     this.#options?.pendingTimers.set(this.#id, this)
     this.#options?.world.after(this.#options.delayMs, () => {
-      if (generation !== this.#generation || this.#options === undefined) return
+      if (scheduleCount !== this.#scheduleCount || this.#options === undefined) return
       const { pendingTimers, callback, args } = this.#options
       if (this.kind === 'Interval') this.refresh()
       else pendingTimers.delete(this.#id)

@@ -25,11 +25,11 @@ export type Run<Value = unknown> = Outcome<Value> & {
   readonly fingerprint: string
   readonly story: readonly StoryEntry[]
   /** The sequence numbers of the random faults that the run injected. */
-  readonly injected: readonly number[]
+  readonly injectedFaultNumbers: readonly number[]
   /** The virtual time that the test took, in milliseconds. Clock jumps do not count. */
-  readonly elapsed: number
+  readonly elapsedMs: number
   /** The number of simulator events in the run. */
-  readonly events: number
+  readonly eventCount: number
 }
 
 export type FailedRun = Extract<Run, { type: 'failed' }>
@@ -117,15 +117,15 @@ class Simulation<Value> {
       this.#runUntil(
         () => this.#outcome !== undefined || cluster.elapsedMs > this.#timeoutMs + this.#longestAdvanceMs,
       )
-      const { injectedFaultNumbers: injected, elapsedMs: elapsed } = cluster
+      const { injectedFaultNumbers, elapsedMs } = cluster
       const outcome = this.#outcome ?? { type: 'failed', error: timeoutError(this.#timeoutMs) }
       const result = {
         ...outcome,
         fingerprint: world.transcript.hash,
         story: cluster.story(),
-        injected: [...injected],
-        elapsed,
-        events: world.eventCount,
+        injectedFaultNumbers: [...injectedFaultNumbers],
+        elapsedMs,
+        eventCount: world.eventCount,
       }
       // Run the pending `setImmediate` callbacks before the run ends, because its virtual timers never fire
       // afterwards. A module that is waiting for such a callback would stay blocked in all later runs.
@@ -141,7 +141,7 @@ class Simulation<Value> {
     for (;;) {
       try {
         // Runs one virtual second at a time, so that the clock advances even if no events are left.
-        if (this.#world.run({ until: this.#world.now + 1000, done, afterEvent: () => {} })) return
+        if (this.#world.run({ deadline: this.#world.now + 1000, done, afterEvent: () => {} })) return
       } catch (error) {
         this.#failRun(error)
       }

@@ -7,9 +7,9 @@ import type { FailedRun, Run } from './run.ts'
 export type ShrinkResult = {
   readonly run: FailedRun
   /** The number of random faults that were dropped because the failure does not need them. */
-  readonly dropped: number
+  readonly droppedFaultCount: number
   /** False if a second run of the seed ended differently, which means that the test is not deterministic. */
-  readonly repeats: boolean
+  readonly isDeterministic: boolean
 }
 
 /**
@@ -23,13 +23,13 @@ export async function shrink(
   rerun: (only: readonly number[]) => Promise<Run>,
 ): Promise<ShrinkResult> {
   let smallestRun = originalRun
-  if (originalRun.injected.length === 0 || originalRun.error instanceof RealIoError)
-    return { run: smallestRun, dropped: 0, repeats: true }
+  if (originalRun.injectedFaultNumbers.length === 0 || originalRun.error instanceof RealIoError)
+    return { run: smallestRun, droppedFaultCount: 0, isDeterministic: true }
   let { runs: remainingRuns, events: remainingEvents } = shrinkBudget
   const stillFailsWithFaults = async (only: readonly number[]): Promise<boolean> => {
     if (remainingRuns-- <= 0 || remainingEvents <= 0) return false
     const run = await rerun(only)
-    remainingEvents -= run.events
+    remainingEvents -= run.eventCount
     if (run.type === 'passed' || failureSignature(run.error) !== failureSignature(originalRun.error))
       return false
     smallestRun = run
@@ -37,12 +37,15 @@ export async function shrink(
   }
   // First check that the failure repeats exactly with the same faults. A test that keeps state between runs
   // may fail in every later run, with or without faults. The search below would then wrongly drop all faults.
-  if (!(await stillFailsWithFaults(originalRun.injected)) || smallestRun.elapsed !== originalRun.elapsed)
-    return { run: originalRun, dropped: 0, repeats: false }
-  for (let chunkSize = smallestRun.injected.length; chunkSize >= 1; ) {
+  if (
+    !(await stillFailsWithFaults(originalRun.injectedFaultNumbers)) ||
+    smallestRun.elapsedMs !== originalRun.elapsedMs
+  )
+    return { run: originalRun, droppedFaultCount: 0, isDeterministic: false }
+  for (let chunkSize = smallestRun.injectedFaultNumbers.length; chunkSize >= 1; ) {
     const runBeforePass = smallestRun
-    for (let chunkStart = 0; chunkStart < smallestRun.injected.length; ) {
-      if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(chunkStart, chunkSize))))
+    for (let chunkStart = 0; chunkStart < smallestRun.injectedFaultNumbers.length; ) {
+      if (!(await stillFailsWithFaults(smallestRun.injectedFaultNumbers.toSpliced(chunkStart, chunkSize))))
         chunkStart += chunkSize
     }
     // Halve the number of faults that each attempt drops. Once attempts drop single faults, repeat the pass
@@ -51,8 +54,8 @@ export async function shrink(
   }
   return {
     run: smallestRun,
-    dropped: originalRun.injected.length - smallestRun.injected.length,
-    repeats: true,
+    droppedFaultCount: originalRun.injectedFaultNumbers.length - smallestRun.injectedFaultNumbers.length,
+    isDeterministic: true,
   }
 }
 

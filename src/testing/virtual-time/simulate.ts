@@ -55,10 +55,12 @@ export async function simulate<Value>(
       // Minimize the failure by running the seed again with fewer faults. Skip that for a replay (`only`),
       // which the user is debugging, so that its log lines and breakpoints appear only once.
       const shrinkResult =
-        only === undefined ? await shrink(run, runWithFaults) : { run, dropped: 0, repeats: true }
+        only === undefined
+          ? await shrink(run, runWithFaults)
+          : { run, droppedFaultCount: 0, isDeterministic: true }
       throw new SimulationError(seed, shrinkResult, Boolean(options.faults))
     }
-    if (run.injected.length === 0) runsWithoutFault++
+    if (run.injectedFaultNumbers.length === 0) runsWithoutFault++
     results.push({ seed, value: run.value, fingerprint: run.fingerprint, story: run.story })
   }
   const wantsFaults = Array.isArray(options.faults) ? options.faults.length > 0 : options.faults === true

@@ -20,7 +20,7 @@ export class SimulationError extends Error {
   constructor(seed: number, shrunk: ShrinkResult, hasRandomFaults: boolean) {
     super(describeFailure(seed, shrunk, hasRandomFaults), { cause: shrunk.run.error })
     this.seed = seed
-    this.only = shrunk.run.injected
+    this.only = shrunk.run.injectedFaultNumbers
     this.#story = shrunk.run.story
   }
 
@@ -35,13 +35,13 @@ export class SimulationError extends Error {
 
 function describeFailure(
   seed: number,
-  { run, dropped, repeats }: ShrinkResult,
+  { run, droppedFaultCount, isDeterministic }: ShrinkResult,
   hasRandomFaults: boolean,
 ): string {
-  const { error, injected } = run
-  const story = [...run.story, { time: run.elapsed, text: 'the test fails' }]
+  const { error, injectedFaultNumbers } = run
+  const story = [...run.story, { time: run.elapsedMs, text: 'the test fails' }]
   const [onlyOptionText, replayFaultsText] = hasRandomFaults
-    ? [`, only: [${injected.join(', ')}]`, `:${injected.join(',')}`]
+    ? [`, only: [${injectedFaultNumbers.join(', ')}]`, `:${injectedFaultNumbers.join(',')}`]
     : ['', '']
   return [
     `Seed ${seed} failed: ${error instanceof Error ? error.message.trim() : inspect(error)}`,
@@ -53,10 +53,12 @@ function describeFailure(
       .slice(-maxStoryLines)
       .map(({ time, text }) => `${(time / 1000).toFixed(3).padStart(9)} s  ${text}`),
     '',
-    ...(dropped === 0
+    ...(droppedFaultCount === 0
       ? []
-      : [`Dropped ${dropped} of ${dropped + injected.length} random faults that the failure does not need.`]),
-    ...(repeats
+      : [
+          `Dropped ${droppedFaultCount} of ${droppedFaultCount + injectedFaultNumbers.length} random faults that the failure does not need.`,
+        ]),
+    ...(isDeterministic
       ? []
       : [
           'A second run of this seed differed. To replay, the test function must create all of its state itself.',

@@ -33,7 +33,7 @@ async function read(
   const directory = await directoryWith(files)
   return readSource(join(directory, path), flags).then(
     (source) =>
-      Object.fromEntries(Array.from(source.values, ([name, { value }]) => [name, value.toString()])),
+      Object.fromEntries(Array.from(source.valueByName, ([name, { value }]) => [name, value.toString()])),
     (error: Error) => error.message.replace(`${directory}/`, ''),
   )
 }
@@ -263,7 +263,7 @@ describe('trivet apply, reading a source directory', () => {
       c: { link: 'a' },
     }
     const source = await readSource(await directoryWith(files))
-    expect(Object.fromEntries(source.values)).toEqual({
+    expect(Object.fromEntries(source.valueByName)).toEqual({
       'a/b.json': { value: Buffer.from('{ }\r\n'), contentType: 'application/json' },
       'c/b.json': { value: Buffer.from('{ }\r\n'), contentType: 'application/json' },
       empty: { value: Buffer.alloc(0), contentType: 'text/plain; charset=utf-8' },

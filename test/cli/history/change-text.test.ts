@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { changeLines } from '../../../src/cli/history/change-text.ts'
-import { parsePoint } from '../../../src/cli/history/point.ts'
+import { parseHistoryPoint } from '../../../src/cli/history/point.ts'
 
 function linesOf(before: string, after: string, key = 'k'): string[] {
   const version = (text: string) => ({
@@ -47,12 +47,12 @@ it.each([
   '2027-01-31 13:00:00,000000000+01:00',
   '2027-01-31 12:00 UTC',
 ])('trivet history accepts a timestamp with a time zone in several common formats: %s', (text) => {
-  expect(new Date(parsePoint(text))).toEqual(new Date('2027-01-31T12:00:00Z'))
+  expect(new Date(parseHistoryPoint(text))).toEqual(new Date('2027-01-31T12:00:00Z'))
 })
 
 it.each(['2027-01-31', '2027-01-31T12:00', '12:00'])(
   'trivet history refuses a date or time without a time zone as ambiguous: %s',
   (text) => {
-    expect(() => parsePoint(text)).toThrow('ambiguous')
+    expect(() => parseHistoryPoint(text)).toThrow('ambiguous')
   },
 )

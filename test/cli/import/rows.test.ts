@@ -8,16 +8,21 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 
 import { fileSource } from '../../../src/cli/import/file-source.ts'
-import { type Format, ImportLosses, type ImportRow } from '../../../src/cli/import/rows.ts'
+import { type ImportFormat, ImportLosses, type ImportRow } from '../../../src/cli/import/rows.ts'
 
 /** Reads a file that arrives in chunks of `size` bytes. */
-async function read(file: string | Buffer, format?: Format, size = 5) {
+async function read(file: string | Buffer, format?: ImportFormat, size = 5) {
   const bytes = Buffer.from(file)
   const chunks = async function* () {
     for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
   }
   const losses = new ImportLosses()
-  const source = await fileSource({ path: '-', stats: undefined, read: chunks }, { format }, losses, Date.now)
+  const source = await fileSource(
+    { path: '-', regularFileStats: undefined, read: chunks },
+    { format },
+    losses,
+    Date.now,
+  )
   const rows: ImportRow[] = []
   for await (const group of source.rows) rows.push(...group)
   return { format: source.format, rows, losses }
@@ -137,7 +142,7 @@ describe('trivet import of a file from another key-value store', () => {
     'recognizes an etcd or Consul export by its content, and reads every value byte for byte: %s',
     async (name, dropped) => {
       const { format, rows, losses } = await read(fixture(name))
-      expect({ format, dropped: losses.dropped }).toEqual({ format: name, dropped })
+      expect({ format, dropped: losses.droppedAttributeCounts }).toEqual({ format: name, dropped })
       expect(Object.fromEntries(rows.map(({ entry }) => [entry.key, entry.value]))).toEqual({
         'app/debug': Buffer.from('true'),
         'app/port': Buffer.from('8080'),
@@ -164,7 +169,7 @@ describe('trivet import of a file from another key-value store', () => {
 
   it('skips and counts keys that are not UTF-8', async () => {
     const { rows, losses } = await read('{"kvs":[{"key":"/w==","value":"MQ=="}],"count":1}')
-    expect([rows, losses.skipped, losses.firstBinaryKey]).toEqual([[], { 'binary key': 1 }, 'ff'])
+    expect([rows, losses.skippedKeysByReason, losses.firstBinaryKey]).toEqual([[], { 'binary key': 1 }, 'ff'])
   })
 
   it('reads the text values, base64 values and expirations of a Cloudflare export', async () => {
@@ -181,7 +186,10 @@ describe('trivet import of a file from another key-value store', () => {
     expect(Date.parse(c?.expires ?? '') - 3_600_000).toSatisfy(
       (time: number) => time >= before && time <= Date.now(),
     )
-    expect(await read(file)).toMatchObject({ format: 'cloudflare', losses: { dropped: { metadata: 1 } } })
+    expect(await read(file)).toMatchObject({
+      format: 'cloudflare',
+      losses: { droppedAttributeCounts: { metadata: 1 } },
+    })
   })
 
   it('reads a JSON array of key-value objects, however it is indented and split into chunks', async () => {

@@ -58,7 +58,7 @@ class Fixture implements AdminClient {
       },
       hasPod: async (name) => !this.deletedPods.includes(name),
       isNamespaceDeleted: async () => this.isNamespaceDeleted,
-      isReady: async (http) => !this.down.includes(http),
+      isNodeReady: async (http) => !this.down.includes(http),
       getAdminClient: async () => this,
       drain: () => {
         this.isDraining = true

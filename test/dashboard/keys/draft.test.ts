@@ -15,7 +15,7 @@ it.each([
 ])(
   "the dashboard's editor keeps a value's line endings and compact JSON layout when it saves an edit: %j, %j, %j",
   (stored, edited, expected, type) => {
-    expect(draftOf(stored, type).toStored(edited)).toBe(expected)
+    expect(draftOf(stored, type).toStoredText(edited)).toBe(expected)
   },
 )
 
@@ -25,8 +25,8 @@ it("the dashboard's editor saves an unedited value byte for byte, and reopens an
     fc.property(text, text, (stored, other) => {
       const draft = draftOf(stored, 'text/plain')
       const edited = other.replaceAll('\r', '\n')
-      expect(draft.toStored(draft.text)).toBe(stored)
-      expect(draftOf(draft.toStored(edited), 'text/plain').text).toBe(edited)
+      expect(draft.toStoredText(draft.text)).toBe(stored)
+      expect(draftOf(draft.toStoredText(edited), 'text/plain').text).toBe(edited)
     }),
     { seed: 26, numRuns: 1000 },
   )
@@ -34,5 +34,5 @@ it("the dashboard's editor saves an unedited value byte for byte, and reopens an
 
 it('the editor detects valid JSON under any content type, and saves invalid JSON as it was typed', () => {
   expect(['[1]', 'true', '[1'].map((text) => draftOf(text, 'text/plain').isJson)).toEqual([true, true, false])
-  expect(draftOf('[1]', 'application/json').toStored('[\n  1')).toBe('[\n  1')
+  expect(draftOf('[1]', 'application/json').toStoredText('[\n  1')).toBe('[\n  1')
 })

@@ -141,13 +141,13 @@ export class Network {
         delayMs: () => 0.5 + this.#delayMs,
         isCut: () => this.#isSilent && generation !== this.#generation,
         isPaused: () => false,
-        losesResponse: () => false,
+        shouldLoseResponse: () => false,
       },
       () => {},
     )
     this.#proxyConnections.push(connection)
-    this.#proxy.emit('connection', connection.server)
-    return connection.client
+    this.#proxy.emit('connection', connection.serverSocket)
+    return connection.clientSocket
   }
 
   /**

@@ -80,7 +80,7 @@ function runWorld(seed: number, delayMs: number): readonly string[] {
       })
     // Waits for pending immediates too, because a module that queues work behind a `setImmediate` would
     // otherwise block later runs.
-    world.run({ until: limitMs, done: () => isDone && !clock.hasPendingImmediates, afterEvent: () => {} })
+    world.run({ deadline: limitMs, done: () => isDone && !clock.hasPendingImmediates, afterEvent: () => {} })
     if (!isDone) problems.push('The run did not end.')
   })
   return problems

@@ -103,7 +103,7 @@ export class Cluster implements Served {
       seed: this.#random.below(2 ** 31),
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
       delay: plan.delay,
-      reconnectDelay: plan.reconnectDelay,
+      reconnectDelayMs: plan.reconnectDelay,
       commandVersion: plan.upgradeAfter === undefined ? undefined : beforeNamedLogs,
       tap: (from, to, message) => {
         this.observer.sent(from, message)
@@ -152,7 +152,7 @@ export class Cluster implements Served {
         network,
         id,
         settings: settingsOf(id),
-        settling: plan.settling,
+        clockSettlingMs: plan.settling,
         values: plan.values,
         watchLog: plan.watchLog,
         segmentBytes: plan.segmentBytes,

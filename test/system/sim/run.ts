@@ -106,7 +106,7 @@ export function run({ seed, trace, focus }: RunOptions): Report {
     observer.reportViolation('nothing asks the real machine', textOf(new Error(what))),
   )
   const inTime = world.run({
-    until: longestMs,
+    deadline: longestMs,
     done: () => over || observer.violation !== undefined,
     afterEvent: () => observer.checkAll(),
   })
@@ -494,7 +494,10 @@ class Scenario {
           observer.reportViolation('counters count every increment once', `${key} ${wrong}`)
       }
     }
-    const counted = [...tallies.values()].reduce((sum, { acknowledged }) => sum + acknowledged, 0)
+    const counted = [...tallies.values()].reduce(
+      (sum, { acknowledgedIncrements: acknowledged }) => sum + acknowledged,
+      0,
+    )
     this.#cluster.counts.set('increments', counted)
   }
 

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import type { Store } from '../../../src/sdk/index.ts'
-import { type Iteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { type LoopIteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { encodeValue, valueName } from '../../../src/testing/chaos/clients/values.ts'
 import { type Name, nameOf } from './expected.ts'
 import { despiteOutages, maxDisruptionSeconds } from './outages.ts'
@@ -32,7 +32,7 @@ export class Journal {
   }
 
   /** Changes the next key, round robin, so that the kept changes always cover all keys. */
-  write({ random }: Pick<Iteration, 'random'>): Promise<void> {
+  write({ random }: Pick<LoopIteration, 'random'>): Promise<void> {
     const number = this.#writes++
     const key = journalPrefix + (number % keyCount)
     const exists = this.#changes.findLast((change) => change.key === key)?.name !== undefined
@@ -69,7 +69,7 @@ export class Journal {
    * Starts a watch slightly in the past, and follows it for up to a minute. The watch must yield each change
    * once.
    */
-  async watch(store: Store, { random, signal }: Iteration): Promise<void> {
+  async watch(store: Store, { random, signal }: LoopIteration): Promise<void> {
     const from = random.pick(this.#changes.slice(-100)).revision
     const ending = new AbortController()
     const seen: Change[] = []

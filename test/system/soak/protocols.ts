@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { Redis } from 'ioredis'
-import { type Iteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { type LoopIteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { storeName, storePath } from '../../../src/testing/chaos/clients/keys.ts'
 import { noEffectCodes } from '../../../src/testing/chaos/clients/rest-client.ts'
 import { chooseValueSize } from '../../../src/testing/chaos/clients/values.ts'
@@ -22,7 +22,7 @@ const redisOutage =
 const swapScript = "local old = redis.call('get', KEYS[1]); redis.call('set', KEYS[1], ARGV[1]); return old"
 
 /** Checks one key, and then replaces or deletes it. */
-export async function restRound({ cluster, expected }: Target, { random }: Iteration): Promise<void> {
+export async function restRound({ cluster, expected }: Target, { random }: LoopIteration): Promise<void> {
   const key = `rest/${random.below(100)}`
   const send = (init: RequestInit): Promise<{ readonly value: Uint8Array | undefined }> => {
     const attempt = async (): Promise<{ readonly value: Uint8Array | undefined } | undefined> => {
@@ -52,7 +52,11 @@ export async function restRound({ cluster, expected }: Target, { random }: Itera
 }
 
 /** Connects to a random node, and runs commands there for a while. An outage ends the connection. */
-export async function redisConnection(target: Target, iteration: Iteration, pauseMs: number): Promise<void> {
+export async function redisConnection(
+  target: Target,
+  iteration: LoopIteration,
+  pauseMs: number,
+): Promise<void> {
   const { cluster } = target
   const redis = new Redis({
     host,
@@ -79,7 +83,7 @@ export async function redisConnection(target: Target, iteration: Iteration, paus
   }
 }
 
-async function redisRound(redis: Redis, { expected }: Target, { random }: Iteration): Promise<void> {
+async function redisRound(redis: Redis, { expected }: Target, { random }: LoopIteration): Promise<void> {
   const key = `redis/${random.below(100)}`
   expected.check(key, nameOf(await redis.getBuffer(key)))
   if (random.happens(0.1)) return expected.delete(key, () => redis.del(key))

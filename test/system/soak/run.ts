@@ -12,7 +12,7 @@ import {
   describeReplicaDifferences,
   fetchAllReplicaContents,
 } from '../../../src/testing/chaos/checks/replicas.ts'
-import { Vitals } from '../../../src/testing/chaos/checks/vitals.ts'
+import { MemoryAndRepairMonitor } from '../../../src/testing/chaos/checks/vitals.ts'
 import { signalWithTimeout, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { storeName } from '../../../src/testing/chaos/clients/keys.ts'
 import { host } from '../../../src/testing/chaos/cluster/local-nodes.ts'
@@ -65,8 +65,8 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
   const { cluster, probeDirectory, issuerUrl } = await createCluster(issuer, options)
   await using _ = cluster
   using _logs = { [Symbol.dispose]: () => keepLogs(cluster, options.out) }
-  const vitals = new Vitals(cluster, now)
-  cluster.beforeProcessEnd = () => vitals.sample()
+  const memoryAndRepairMonitor = new MemoryAndRepairMonitor(cluster, now)
+  cluster.beforeProcessEnd = () => memoryAndRepairMonitor.sample()
   cluster.onCrash = ({ node, exitDescription: how, output }) =>
     onFailure(node, `${how}\n${output.slice(-1800)}`)
   for (const node of cluster.ids) cluster.start(node)
@@ -115,8 +115,9 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
     for (const text of describeReplicaDifferences(replicas)) onFailure('replicas', text)
     const leaks = await despiteOutages('the metrics', () => findLeaks(cluster, fresh, 60))
     for (const text of leaks) onFailure('without clients', text)
-    vitals.sample()
-    for (const { node, what, why } of vitals.repairs) onFailure(node, `repaired its ${what}: ${why}`)
+    memoryAndRepairMonitor.sample()
+    for (const { node, what, why } of memoryAndRepairMonitor.repairs)
+      onFailure(node, `repaired its ${what}: ${why}`)
     assert(hasLed, `${survivor} was never seen as the leader`)
   })
   for (const [client, rounds] of workload.rounds) if (rounds === 0) onFailure(client, 'passed no round')

@@ -22,7 +22,7 @@ import { readBackup } from '../../../src/sdk/undo/backup-reader.ts'
 import { AbortingClients } from '../../../src/testing/chaos/clients/aborting-clients.ts'
 import {
   ClientLoops,
-  type Iteration,
+  type LoopIteration,
   type LoopOptions,
   sleepUnlessAborted,
 } from '../../../src/testing/chaos/clients/client-loops.ts'
@@ -56,7 +56,7 @@ export type WorkloadOptions = LoopOptions & {
 
 /** Slows down the aborting clients from `trivet chaos`, whose normal rate would take a whole core. */
 class SlowLoops extends ClientLoops {
-  override add(client: string, pauseMs: number, act: (iteration: Iteration) => Promise<void>): void {
+  override add(client: string, pauseMs: number, act: (iteration: LoopIteration) => Promise<void>): void {
     super.add(client, 40 * pauseMs, act)
   }
 }
@@ -139,7 +139,7 @@ export class Workload implements AsyncDisposable {
   }
 
   /** Repeats `round` until the workload stops. Every error is a failure, even one that an outage explains. */
-  add(client: string, pauseMs: number, round: (iteration: Iteration) => Promise<void>): void {
+  add(client: string, pauseMs: number, round: (iteration: LoopIteration) => Promise<void>): void {
     this.rounds.set(client, 0)
     this.#loops.add(client, pauseMs / this.#options.load, (iteration) =>
       round(iteration).then(
@@ -205,7 +205,7 @@ export class Workload implements AsyncDisposable {
   }
 
   /** Sets keys with a TTL, and keys on a lease that is never renewed. All of them must expire. */
-  async #expire({ random }: Iteration): Promise<void> {
+  async #expire({ random }: LoopIteration): Promise<void> {
     const { cluster } = this.#options
     const store = this.#options.admin.store(plainStore)
     const keys = Array.from({ length: 10 }, (_, index) => `expiring/${index}`)
@@ -227,7 +227,7 @@ export class Workload implements AsyncDisposable {
     await eventually('keys to expire', haveExpired, maxDisruptionSeconds, 2000)
   }
 
-  async #lease({ random, signal }: Iteration): Promise<void> {
+  async #lease({ random, signal }: LoopIteration): Promise<void> {
     const client = random.pick(this.#clients)
     const store = client.store(plainStore)
     const value = String(random.next())
@@ -239,7 +239,7 @@ export class Workload implements AsyncDisposable {
     assert.equal(await store.getText('online'), undefined)
   }
 
-  async #logIn({ random }: Iteration): Promise<void> {
+  async #logIn({ random }: LoopIteration): Promise<void> {
     const subject = `user-${random.below(20)}`
     const login = { rule: loginRule, jwt: () => this.#options.signJwt(subject) }
     await using client = this.#connect(random.below(3), { login })

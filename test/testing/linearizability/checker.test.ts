@@ -467,10 +467,16 @@ describe('a violation', () => {
   it('a violation is reduced to the few calls that prove it', () => {
     const calls: Known[] = []
     for (let round = 0; round < 300; round++) {
-      calls.push({ ...call(round * 10, round * 10 + 4, set(`v${round}`), written), note: `c1 ${round}` })
-      calls.push({ ...call(round * 10 + 5, round * 10 + 9, get, found(`v${round}`)), note: `c2 ${round}` })
+      calls.push({
+        ...call(round * 10, round * 10 + 4, set(`v${round}`), written),
+        originText: `c1 ${round}`,
+      })
+      calls.push({
+        ...call(round * 10 + 5, round * 10 + 9, get, found(`v${round}`)),
+        originText: `c2 ${round}`,
+      })
     }
-    const stale = { ...call(2005.5, 2008, get, found('v198')), note: 'c3 late' }
+    const stale = { ...call(2005.5, 2008, get, found('v198')), originText: 'c3 late' }
     const verdict = checkLinearizability(keyValueModel, [...calls, stale])
     if (verdict.type !== 'violation') throw new Error(verdict.type)
     expect(verdict.keys).toEqual(['k'])
@@ -483,8 +489,8 @@ describe('a violation', () => {
 
   it('if a read returns a value before it was written, the violation report also shows that later write', () => {
     const verdict = checkLinearizability(keyValueModel, [
-      { ...call(0, 1, get, found('1')), note: 'reader' },
-      { ...call(2, 3, set('1'), written), note: 'writer' },
+      { ...call(0, 1, get, found('1')), originText: 'reader' },
+      { ...call(2, 3, set('1'), written), originText: 'writer' },
     ])
     if (verdict.type !== 'violation') throw new Error(verdict.type)
     expect(verdict.text).toBe(
@@ -568,7 +574,7 @@ describe("the linearizability checker's search", () => {
   it("the checker can explain a counter's value as the sum of several increments whose outcomes are unknown", () => {
     // A model of a counter, in which adding zero is a read.
     const counter: Model<number, number, number> = {
-      initial: 0,
+      initialState: 0,
       step: (state, added, result) =>
         result === undefined || result === state + added ? state + added : illegal,
       stateIdOf: (state) => `${state}`,
@@ -598,7 +604,7 @@ describe("the linearizability checker's search", () => {
     // A model for tests: one token is on one of the keys. A move takes it from one key to another, and
     // returns whether it was there.
     const token: Model<string, Move, boolean> = {
-      initial: 'a',
+      initialState: 'a',
       step: (state, { from, to }, result) => {
         const moved = state === from
         if (result !== undefined && result !== moved) return illegal

@@ -12,8 +12,8 @@ import type {
   KeyResult,
   Operation,
   Result,
-  Step,
   Transaction,
+  TransactionStep,
   Write,
 } from '../../../src/testing/linearizability/key-value.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -261,7 +261,7 @@ function chooseSeveral(
   // connect.
   const joined = [...keys.slice(0, 2), ...counters.slice(0, 1)]
   const drawn = random.shuffled(joined).slice(0, random.pick([2, 2, 3]))
-  const steps = drawn.map((key): Step => {
+  const steps = drawn.map((key): TransactionStep => {
     if (counters.includes(key)) return { type: 'increment', key, by: 1 }
     const draw = random.next()
     if (draw < 0.25) return { type: 'get', key }

@@ -7,7 +7,7 @@ import type {
   KeyResult,
   Operation,
   Result,
-  Step,
+  TransactionStep,
 } from '../../../src/testing/linearizability/key-value.ts'
 import type { Call } from '../../../src/testing/linearizability/model.ts'
 
@@ -138,9 +138,9 @@ function operationOf(
   if (kind === 8) return store.has(key) && !plan.lost ? { type: 'expire', key } : { type: 'get', key }
   const rest = condition === undefined ? {} : { condition }
   if (kind === 9) {
-    const set: Step = { type: 'set', key, value: `v${at}` }
-    const step: Step = plan.condition % 2 === 0 ? set : { type: 'delete', key }
-    const steps: Step[] = [step, { type: 'increment', key: counter, by: 1 }]
+    const set: TransactionStep = { type: 'set', key, value: `v${at}` }
+    const step: TransactionStep = plan.condition % 2 === 0 ? set : { type: 'delete', key }
+    const steps: TransactionStep[] = [step, { type: 'increment', key: counter, by: 1 }]
     return { type: 'transaction', steps, ...(condition === undefined ? {} : { when: { key, condition } }) }
   }
   return kind < 4 ? { type: 'set', key, value: `v${at}`, ...rest } : { type: 'delete', key, ...rest }

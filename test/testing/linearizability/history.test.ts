@@ -48,12 +48,12 @@ describe('a read with maxStale', () => {
 describe('a history', () => {
   it('a recorded history omits failed calls, and gives calls with an unknown outcome no end time', () => {
     const calls = callsOf(recorded().events)
-    expect(calls.map(({ note, operation: _, ...rest }) => rest)).toEqual([
+    expect(calls.map(({ originText, operation: _, ...rest }) => rest)).toEqual([
       { result: { type: 'written', version: 1, created: true }, invokedAt: 0, returnedAt: 2 },
       { result: undefined, invokedAt: 4, returnedAt: Number.POSITIVE_INFINITY },
       { result: undefined, invokedAt: 6, returnedAt: Number.POSITIVE_INFINITY },
     ])
-    expect(calls[0]?.note).toBe('c1 at n1, 1.0–3.0 ms')
+    expect(calls[0]?.originText).toBe('c1 at n1, 1.0–3.0 ms')
   })
 
   it('a history survives a round trip through its file format', () => {

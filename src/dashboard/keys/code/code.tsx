@@ -11,7 +11,7 @@ export function Code({
   text,
   isJson,
   onInput,
-  isBusy = false,
+  isSaving = false,
   takesFocus = false,
 }: {
   readonly text: string
@@ -19,7 +19,7 @@ export function Code({
   /** Called with the edited text. Absent if the text is read-only. */
   readonly onInput?: (text: string) => void
   /** Disables input while the text is being saved. */
-  readonly isBusy?: boolean
+  readonly isSaving?: boolean
   readonly takesFocus?: boolean
 }) {
   const container = useRef<HTMLDivElement>(null)
@@ -43,7 +43,7 @@ export function Code({
     )
     return () => createdEditor?.destroy()
   }, [])
-  const isReadOnly = onInput === undefined || isBusy
+  const isReadOnly = onInput === undefined || isSaving
   useLayoutEffect(() => editor?.update({ text, isJson, isReadOnly }), [editor, text, isJson, isReadOnly])
   useLayoutEffect(() => {
     if (takesFocus) editor?.focus()

@@ -10,7 +10,7 @@ import { useQuery } from '../../query.ts'
 import type { KeyTreeRoot } from '../../roots.ts'
 import { useSession } from '../../session.ts'
 import { ChangeFacts } from './change-facts.tsx'
-import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
+import { isRestorable, RestoreVersionDialog, type VersionToRestore } from './restore-version.tsx'
 import { VersionDiff } from './version-diff.tsx'
 
 type KeyVersionsProps = {
@@ -27,7 +27,7 @@ const maxAutomaticDiffBytes = 64 * 1024
 export function KeyVersions({ root, keyName, currentRevision }: KeyVersionsProps) {
   const { client, me } = useSession()
   const [limit, setLimit] = useState(pageSize)
-  const [restoration, setRestoration] = useState<Restoration>()
+  const [versionToRestore, setVersionToRestore] = useState<VersionToRestore>()
   const [isPurging, setIsPurging] = useState(false)
   const query = useQuery(
     (signal) => Array.fromAsync(client.store(root.store).history({ key: keyName, limit: limit + 1, signal })),
@@ -42,7 +42,9 @@ export function KeyVersions({ root, keyName, currentRevision }: KeyVersionsProps
       <button
         type="button"
         aria-label={`Restore revision ${version.revision}`}
-        onClick={() => setRestoration({ change, side, revision: version.revision, currentRevision })}
+        onClick={() =>
+          setVersionToRestore({ change, sideOfChange: side, revision: version.revision, currentRevision })
+        }
       >
         Restore
       </button>
@@ -93,11 +95,11 @@ export function KeyVersions({ root, keyName, currentRevision }: KeyVersionsProps
             </button>
           )}
       </p>
-      {restoration !== undefined && (
+      {versionToRestore !== undefined && (
         <RestoreVersionDialog
           store={root.store}
-          restoration={restoration}
-          close={() => setRestoration(undefined)}
+          versionToRestore={versionToRestore}
+          close={() => setVersionToRestore(undefined)}
         />
       )}
       {isPurging && (

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import { Choice } from '../../choice.tsx'
+import { ChoiceButtons } from '../../choice.tsx'
 import { Failure } from '../../failure.tsx'
 import { Field } from '../../field.tsx'
 import { keyLabel } from '../../key-label.ts'
@@ -12,7 +12,7 @@ import { hrefOf } from '../../route.ts'
 import { useSession } from '../../session.ts'
 import { ChangedKeys, ChangeFacts, Timestamp, verbOf } from './change-facts.tsx'
 import { readChangeGroups } from './change-groups.ts'
-import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
+import { isRestorable, RestoreVersionDialog, type VersionToRestore } from './restore-version.tsx'
 import { RevertDialog, type RevertFields } from './revert-dialog.tsx'
 
 type PrefixHistoryProps = { readonly root: KeyTreeRoot; readonly prefix: string }
@@ -32,7 +32,7 @@ export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProp
   return (
     <section aria-label="History">
       <div class="bar filters">
-        <Choice label="Show" labels={viewLabels} selected={view} onSelect={setView} />
+        <ChoiceButtons label="Show" optionLabels={viewLabels} selected={view} onSelect={setView} />
         <Field label="Prefix" value={prefix} setValue={setPrefix} placeholder="all keys" />
         <Field label="Token" value={by} setValue={setBy} placeholder="any" />
         {root.mayWrite && (
@@ -56,7 +56,7 @@ export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProp
       {revertDialogFields !== undefined && (
         <RevertDialog
           store={root.store}
-          initial={revertDialogFields}
+          initialFields={revertDialogFields}
           close={() => setRevertDialogFields(undefined)}
         />
       )}
@@ -73,11 +73,11 @@ function ChangeList({
   const { client } = useSession()
   return (
     <PagedList
-      inputs={[root.store, prefix, by]}
+      queryDependencies={[root.store, prefix, by]}
       readRows={(count, signal) =>
         readChangeGroups(
           client.store(root.store),
-          { prefix, by, count, signal },
+          { prefix, by, maxGroups: count, signal },
           root.historyFrom?.revision ?? 0,
         )
       }
@@ -112,18 +112,18 @@ function ChangeList({
 
 function DeletedKeys({ root, prefix, by }: ListProps) {
   const { client } = useSession()
-  const [restoration, setRestoration] = useState<Restoration>()
+  const [versionToRestore, setVersionToRestore] = useState<VersionToRestore>()
   return (
     <>
-      {restoration !== undefined && (
+      {versionToRestore !== undefined && (
         <RestoreVersionDialog
           store={root.store}
-          restoration={restoration}
-          close={() => setRestoration(undefined)}
+          versionToRestore={versionToRestore}
+          close={() => setVersionToRestore(undefined)}
         />
       )}
       <PagedList
-        inputs={[root.store, prefix, by]}
+        queryDependencies={[root.store, prefix, by]}
         readRows={(limit, signal) =>
           Array.fromAsync(client.store(root.store).changedKeys({ prefix, by, deleted: true, limit, signal }))
         }
@@ -141,9 +141,9 @@ function DeletedKeys({ root, prefix, by }: ListProps) {
                   type="button"
                   aria-label={`Restore ${keyLabel(key)}`}
                   onClick={() =>
-                    setRestoration({
+                    setVersionToRestore({
                       change: { key, revision: last.revision },
-                      side: 'before',
+                      sideOfChange: 'before',
                       revision: before.revision,
                       currentRevision: undefined,
                     })
@@ -161,12 +161,12 @@ function DeletedKeys({ root, prefix, by }: ListProps) {
 }
 
 function PagedList<Row>({
-  inputs,
+  queryDependencies,
   readRows,
   renderRow,
   emptyText,
 }: {
-  readonly inputs: readonly unknown[]
+  readonly queryDependencies: readonly unknown[]
   readonly readRows: (limit: number, signal: AbortSignal) => Promise<readonly Row[]>
   readonly renderRow: (row: Row) => ComponentChildren
   readonly emptyText: string
@@ -177,7 +177,7 @@ function PagedList<Row>({
     value: rows,
     failure,
     isLoading,
-  } = useQuery((signal) => readRows(limit + 1, signal), [...inputs, limit])
+  } = useQuery((signal) => readRows(limit + 1, signal), [...queryDependencies, limit])
   if (failure !== undefined) return <Failure reason={failure} />
   if (rows === undefined || rows.length === 0)
     return <p class="empty">{isLoading ? 'Loading…' : emptyText}</p>

@@ -32,9 +32,9 @@ export function isRestorable(version: Version | undefined): version is Version {
  * The version to restore: the value before or after a change. `currentRevision` is the key's revision that
  * the user saw, or undefined if the key was absent. The restore fails if the key has changed since.
  */
-export type Restoration = {
+export type VersionToRestore = {
   readonly change: ChangeId
-  readonly side: 'before' | 'after'
+  readonly sideOfChange: 'before' | 'after'
   /** The revision that wrote the value. */
   readonly revision: number
   readonly currentRevision: number | undefined
@@ -42,21 +42,21 @@ export type Restoration = {
 
 export function RestoreVersionDialog({
   store,
-  restoration,
+  versionToRestore,
   close,
 }: {
   readonly store: string
-  readonly restoration: Restoration
+  readonly versionToRestore: VersionToRestore
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const { change, revision, currentRevision } = restoration
+  const { change, revision, currentRevision } = versionToRestore
   return (
     <Confirmation
       title="Restore this version?"
       submitLabel="Restore"
       close={close}
-      onSubmit={() => restoreVersion(client.store(store), restoration)}
+      onSubmit={() => restoreVersion(client.store(store), versionToRestore)}
     >
       <p>
         <b>{keyLabel(change.key)}</b> gets its value of revision {formatNumber(revision)} again, with the
@@ -69,8 +69,11 @@ export function RestoreVersionDialog({
   )
 }
 
-async function restoreVersion(store: Store, { change, side, currentRevision }: Restoration): Promise<void> {
-  const { value, contentType, expires } = (await readChange(store, change))[side] ?? {}
+async function restoreVersion(
+  store: Store,
+  { change, sideOfChange, currentRevision }: VersionToRestore,
+): Promise<void> {
+  const { value, contentType, expires } = (await readChange(store, change))[sideOfChange] ?? {}
   if (value === undefined) throw new Error('This version was purged.')
   // A version whose expiry has passed gets the store's default TTL.
   const expiry =

@@ -10,17 +10,17 @@ export type RevertFields = { readonly prefix: string; readonly to: string; reado
 
 export function RevertDialog({
   store,
-  initial,
+  initialFields,
   ...dialogProps
 }: {
   readonly store: string
-  readonly initial: RevertFields
+  readonly initialFields: RevertFields
   readonly close: () => void
 }) {
   const { client, me } = useSession()
-  const [prefix, setPrefix] = useState(initial.prefix)
-  const [to, setTo] = useState(initial.to)
-  const [by, setBy] = useState(initial.by)
+  const [prefix, setPrefix] = useState(initialFields.prefix)
+  const [to, setTo] = useState(initialFields.to)
+  const [by, setBy] = useState(initialFields.by)
   // Removes thousands separators, because the user may paste a revision as the dashboard shows it.
   const targetPoint = to.trim().replace(/^\d{1,3}(,\d{3})+$/, (digits) => digits.replaceAll(',', ''))
   const selection = { prefix, all: prefix === '', by: by.trim() || undefined }

@@ -25,7 +25,7 @@ type Props<Result> = {
 type UndoReport = {
   readonly isDryRun: boolean
   readonly counts: UndoCounts
-  readonly examples: readonly KeyAction[]
+  readonly exampleKeyActions: readonly KeyAction[]
 }
 
 /** The report lists at most this many keys for each action, and for each reason to skip a key. */
@@ -139,21 +139,21 @@ function createProgressHandler(
   isDryRun: boolean,
   show: (report: UndoReport) => void,
 ): (keys: readonly KeyAction[], counts: UndoCounts) => void {
-  const examples: KeyAction[] = []
+  const exampleKeyActions: KeyAction[] = []
   const exampleCountByKind = new Map<string, number>()
   return (keys, counts) => {
     for (const keyAction of keys) {
       const kind = keyAction.reason ?? keyAction.action
       const count = exampleCountByKind.get(kind) ?? 0
       exampleCountByKind.set(kind, count + 1)
-      if (count < maxExamples) examples.push(keyAction)
+      if (count < maxExamples) exampleKeyActions.push(keyAction)
     }
-    show({ isDryRun, counts, examples })
+    show({ isDryRun, counts, exampleKeyActions })
   }
 }
 
 function ReportView({
-  report: { isDryRun, counts, examples },
+  report: { isDryRun, counts, exampleKeyActions },
   isBusy,
 }: {
   readonly report: UndoReport
@@ -182,7 +182,7 @@ function ReportView({
             {label}
           </summary>
           <ul>
-            {examples
+            {exampleKeyActions
               .filter(({ action, reason }) => (reason ?? action) === kind)
               .map(({ key, by }) => (
                 <li key={key}>

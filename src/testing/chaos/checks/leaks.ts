@@ -10,11 +10,11 @@ import { descriptorsOf } from '../faults/corruption.ts'
 
 export type NodeResources = {
   /** The directories of the node's checkpoints. */
-  readonly checkpoints: readonly string[]
+  readonly checkpointDirectories: readonly string[]
   /** The target of each file descriptor. Listening and established TCP sockets are omitted. */
-  readonly descriptors: readonly string[]
+  readonly descriptorTargets: readonly string[]
   /** The body of the node's `/metrics` response. */
-  readonly metrics: string
+  readonly metricsText: string
 }
 
 /** This many extra descriptors are not a leak, because Node.js opens a few only when it first needs them. */
@@ -24,17 +24,22 @@ const descriptorsPerWorker = 5
 
 export async function resourcesOf(cluster: ProcessCluster, node: string): Promise<NodeResources> {
   const response = await cluster.fetch(node, '/metrics', { ms: 10_000 })
-  const metrics = await response.text()
+  const metricsText = await response.text()
   const pid = cluster.pid(node)
-  if (!response.ok || pid === undefined) throw new Error(`${node} shows no metrics: ${metrics.slice(0, 300)}`)
-  const checkpoints = globSync('state-*/frozen/*', { cwd: cluster.node(node).data })
-  if (!hasProcfs) return { checkpoints, descriptors: [], metrics }
+  if (!response.ok || pid === undefined)
+    throw new Error(`${node} shows no metrics: ${metricsText.slice(0, 300)}`)
+  const checkpointDirectories = globSync('state-*/frozen/*', { cwd: cluster.node(node).data })
+  if (!hasProcfs) return { checkpointDirectories, descriptorTargets: [], metricsText }
   // Omit the descriptors of live sockets, which are not leaks. List the live sockets both before and after
   // the descriptors, so that a connection that opens or closes in between is omitted too.
   const socketsBefore = await liveSocketsOf(pid)
   const allDescriptors = await descriptorsOf(pid)
   const liveSockets = new Set([...socketsBefore, ...(await liveSocketsOf(pid))])
-  return { checkpoints, descriptors: allDescriptors.filter((target) => !liveSockets.has(target)), metrics }
+  return {
+    checkpointDirectories,
+    descriptorTargets: allDescriptors.filter((target) => !liveSockets.has(target)),
+    metricsText,
+  }
 }
 
 async function liveSocketsOf(pid: number): Promise<readonly string[]> {
@@ -51,18 +56,19 @@ async function liveSocketsOf(pid: number): Promise<readonly string[]> {
  * from before the first client connected.
  */
 export function leaksIn(
-  { checkpoints, descriptors, metrics }: NodeResources,
+  { checkpointDirectories, descriptorTargets, metricsText }: NodeResources,
   initialResources: NodeResources,
 ): readonly string[] {
   const leaks: string[] = []
-  const checkpointsInUse = metricOf(metrics, 'trivet_frozen_states')
+  const checkpointsInUse = metricOf(metricsText, 'trivet_frozen_states')
   // After a node has sent a snapshot to another node, it keeps the snapshot's checkpoint for ten minutes
   // (`safety.md`, rule 26). That checkpoint is not a leak. It has a directory, but the metric does not count
   // it, so only the metric is checked on such a node.
-  const hasSentSnapshot = metricOf(metrics, 'trivet_snapshot_sent_bytes_total') > 0
-  const checkpointCount = Math.max(checkpointsInUse, hasSentSnapshot ? 0 : checkpoints.length)
-  if (checkpointCount > 0) leaks.push(`${checkpointCount} checkpoints: ${formatExamples(checkpoints)}`)
-  const openFilePaths = descriptors.filter((target) => descriptorKindOf(target) === 'files')
+  const hasSentSnapshot = metricOf(metricsText, 'trivet_snapshot_sent_bytes_total') > 0
+  const checkpointCount = Math.max(checkpointsInUse, hasSentSnapshot ? 0 : checkpointDirectories.length)
+  if (checkpointCount > 0)
+    leaks.push(`${checkpointCount} checkpoints: ${formatExamples(checkpointDirectories)}`)
+  const openFilePaths = descriptorTargets.filter((target) => descriptorKindOf(target) === 'files')
   const deletedFiles = openFilePaths.filter((path) => path.endsWith(' (deleted)'))
   if (deletedFiles.length > 0)
     leaks.push(`${deletedFiles.length} descriptors of deleted files: ${formatExamples(deletedFiles)}`)
@@ -75,15 +81,15 @@ export function leaksIn(
     [
       'other descriptors',
       allowedExtraDescriptors +
-        descriptorsPerWorker * estimateScriptWorkers(descriptors, initialResources.descriptors),
+        descriptorsPerWorker * estimateScriptWorkers(descriptorTargets, initialResources.descriptorTargets),
     ],
   ] as const) {
     const countOfKind = (targets: readonly string[]) =>
       targets.filter((target) => descriptorKindOf(target) === kind).length
-    const extraCount = countOfKind(descriptors) - countOfKind(initialResources.descriptors)
+    const extraCount = countOfKind(descriptorTargets) - countOfKind(initialResources.descriptorTargets)
     if (extraCount > allowedCount) leaks.push(`${extraCount} more unused ${kind} than at the start`)
   }
-  for (const [, queue, unit, size] of metrics.matchAll(
+  for (const [, queue, unit, size] of metricsText.matchAll(
     /^trivet_queue_size\{queue="(.*?)",unit="(.*?)".*\} (\S+)$/gm,
   )) {
     // Skip the queues that count connections, because the chaos run itself is still connected. A leaked
@@ -121,19 +127,19 @@ export async function findLeaks(
  * capped, because each of the node's original threads starts at most two workers.
  */
 function estimateScriptWorkers(
-  descriptors: readonly string[],
+  descriptorTargets: readonly string[],
   initialDescriptors: readonly string[],
 ): number {
   const countEventLoops = (targets: readonly string[]) =>
     targets.filter((target) => target.includes('[eventpoll]')).length
   return Math.min(
-    Math.max(0, countEventLoops(descriptors) - countEventLoops(initialDescriptors)),
+    Math.max(0, countEventLoops(descriptorTargets) - countEventLoops(initialDescriptors)),
     2 * countEventLoops(initialDescriptors),
   )
 }
 
-function metricOf(metrics: string, name: string): number {
-  const value = new RegExp(`^${name} (\\S+)$`, 'm').exec(metrics)?.[1]
+function metricOf(metricsText: string, name: string): number {
+  const value = new RegExp(`^${name} (\\S+)$`, 'm').exec(metricsText)?.[1]
   if (value === undefined) throw new Error(`The metric ${name} is missing`)
   return Number(value)
 }

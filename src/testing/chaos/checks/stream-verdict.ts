@@ -43,7 +43,7 @@ export type WatchRecord = {
   readonly changes: readonly Change[]
 }
 
-export type RecordedStreams = {
+export type RecordedListingsAndWatches = {
   readonly listings: readonly Listing[]
   readonly watches: readonly WatchRecord[]
   /**
@@ -57,18 +57,18 @@ type StreamViolation = { readonly type: 'wrong-listing' | 'wrong-watch'; readonl
 
 export function findStreamViolations(
   events: readonly HistoryEvent[],
-  streams: RecordedStreams,
+  listingsAndWatches: RecordedListingsAndWatches,
 ): readonly StreamViolation[] {
-  const knownChanges = new KnownChanges(events, streams)
+  const knownChanges = new KnownChanges(events, listingsAndWatches)
   return [
-    ...streams.listings.flatMap((listing) => {
+    ...listingsAndWatches.listings.flatMap((listing) => {
       const [firstError] = listingErrors(listing, knownChanges)
       const messagePrefix = `${listing.client}, listing of "${listing.prefix}" at revision ${listing.revision}`
       return firstError === undefined
         ? []
         : [{ type: 'wrong-listing', text: `${messagePrefix}: ${firstError}` } as const]
     }),
-    ...streams.watches.flatMap((watch) => {
+    ...listingsAndWatches.watches.flatMap((watch) => {
       const [firstError] = watchErrors(watch, knownChanges)
       const messagePrefix = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.fromRevision} to ${watch.toRevision}`
       return firstError === undefined
@@ -141,7 +141,10 @@ class KnownChanges {
   /** `key@revision` of each delete whose client learned the revision. */
   readonly #knownDeleteIds = new Set<string>()
 
-  constructor(events: readonly HistoryEvent[], { listings, watches, abandonedWrites }: RecordedStreams) {
+  constructor(
+    events: readonly HistoryEvent[],
+    { listings, watches, abandonedWrites }: RecordedListingsAndWatches,
+  ) {
     this.#watches = watches
     for (const { key, value } of abandonedWrites) this.#writtenKeyValuePairs.add(`${key}=${value}`)
     for (const { operation, result } of callsOf(events)) {

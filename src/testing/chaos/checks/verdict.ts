@@ -17,7 +17,7 @@ import type { Crash } from '../cluster/process-cluster.ts'
 import type { Corruption } from '../faults/fault.ts'
 import type { SplitBrain } from './observer.ts'
 import { describeReplicaDifferences, type ReplicaContents } from './replicas.ts'
-import { findStreamViolations, type RecordedStreams } from './stream-verdict.ts'
+import { findStreamViolations, type RecordedListingsAndWatches } from './stream-verdict.ts'
 import type { ObservedRepair } from './vitals.ts'
 
 /** The result of one step of the fault schedule. Times are in milliseconds since the run began. */
@@ -46,7 +46,7 @@ export type RunFindings = {
   readonly crashes: readonly (Crash & { readonly time: number })[]
   readonly splitBrains: readonly SplitBrain[]
   readonly replicas: readonly ReplicaContents[]
-  readonly streams: RecordedStreams
+  readonly listingsAndWatches: RecordedListingsAndWatches
   readonly repairs: readonly ObservedRepair[]
   /** The peak resident set size of each node, in bytes. */
   readonly peakMemoryBytes: ReadonlyMap<string, number>
@@ -64,7 +64,7 @@ export const noFindings: RunFindings = {
   crashes: [],
   splitBrains: [],
   replicas: [],
-  streams: { listings: [], watches: [], abandonedWrites: [] },
+  listingsAndWatches: { listings: [], watches: [], abandonedWrites: [] },
   repairs: [],
   peakMemoryBytes: new Map(),
   leaks: [],
@@ -91,7 +91,7 @@ export type Violation = {
   /** One sentence, or the calls that prove the violation, one line each. */
   readonly text: string
   /** The calls that are involved in the violation, by their numbers in the history. */
-  readonly calls?: readonly number[]
+  readonly callNumbers?: readonly number[]
 }
 
 /**
@@ -112,7 +112,7 @@ export function findViolations(findings: RunFindings): readonly Violation[] {
     ...lostWrites(writes, findings.replicas),
     ...duplicateWriteViolations(findings.events, writes),
     ...miscountViolations(findings.events, findings.replicas),
-    ...findStreamViolations(findings.events, findings.streams),
+    ...findStreamViolations(findings.events, findings.listingsAndWatches),
     ...unexplainedRepairs(findings),
     ...[...findings.peakMemoryBytes]
       .filter(([, bytes]) => bytes > maxMemoryBytes)
@@ -201,7 +201,7 @@ function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Vi
       ]
     case 'violation': {
       const offendingCalls = verdict.calls.flatMap(({ returnedAt }) => events[returnedAt]?.call ?? [])
-      return [{ type: 'not-linearizable', text: verdict.text, calls: offendingCalls }]
+      return [{ type: 'not-linearizable', text: verdict.text, callNumbers: offendingCalls }]
     }
     default:
       return verdict satisfies never
@@ -210,7 +210,7 @@ function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Vi
 
 /** A write that took effect or may have. `version` is the write's revision, if the write was acknowledged. */
 type Write = {
-  readonly call: number
+  readonly callNumber: number
   readonly operation: KeyWrite
   readonly version: number | undefined
   /** The value that the write stored under its key, if that is known. */
@@ -228,13 +228,20 @@ function writesOf(events: readonly HistoryEvent[]): readonly Write[] {
     return singleKeyPartsOf(operation, endEvent?.type === 'ok' ? endEvent.result : undefined).flatMap(
       ([part, partResult]): Write[] => {
         if (part.type === 'get' || part.type === 'expire') return []
-        if (endEvent?.type !== 'ok') return [{ call, operation: part, version: undefined }]
+        if (endEvent?.type !== 'ok') return [{ callNumber: call, operation: part, version: undefined }]
         if (partResult?.type === 'counted') {
-          return [{ call, operation: part, version: partResult.version, storedValue: `${partResult.value}` }]
+          return [
+            {
+              callNumber: call,
+              operation: part,
+              version: partResult.version,
+              storedValue: `${partResult.value}`,
+            },
+          ]
         }
         if (partResult?.type !== 'written' && partResult?.type !== 'deleted') return []
         const storedValue = part.type === 'set' ? { storedValue: part.value } : {}
-        return [{ call, operation: part, version: partResult.version, ...storedValue }]
+        return [{ callNumber: call, operation: part, version: partResult.version, ...storedValue }]
       },
     )
   })
@@ -257,11 +264,11 @@ function lostWrites(writes: readonly Write[], replicas: readonly ReplicaContents
       const hasWriteWithUnknownOutcome = (type: 'set' | 'delete') =>
         writesOfKey.some(({ operation, version }) => version === undefined && operation.type === type)
       const messageStart = `${lastAcknowledgedWrite.operation.type} of ${key} was acknowledged as revision ${lastAcknowledgedWrite.version}, but ${node} has`
-      const calls = [lastAcknowledgedWrite.call]
+      const callNumbers = [lastAcknowledgedWrite.callNumber]
       if (storedEntry === undefined) {
         if (lastAcknowledgedWrite.operation.type === 'delete' || hasWriteWithUnknownOutcome('delete'))
           return []
-        return [{ type: 'lost-write', text: `${messageStart} nothing there`, calls }]
+        return [{ type: 'lost-write', text: `${messageStart} nothing there`, callNumbers }]
       }
       const isWriteLost =
         storedEntry.revision < lastAcknowledgedWrite.version ||
@@ -272,7 +279,7 @@ function lostWrites(writes: readonly Write[], replicas: readonly ReplicaContents
             {
               type: 'lost-write',
               text: `${messageStart} ${storedEntry.value} of revision ${storedEntry.revision}`,
-              calls,
+              callNumbers,
             },
           ]
         : []
@@ -324,7 +331,7 @@ function duplicateWriteViolations(
     violations.push({
       type: 'duplicate',
       text: `${value} was written as revision ${previousRevision} and as ${version}`,
-      calls: [call],
+      callNumbers: [call],
     })
   }
   for (const event of events) {
@@ -350,9 +357,9 @@ function duplicateWriteViolations(
     const otherWrite = writeByRevision.get(write.version)
     writeByRevision.set(write.version, write)
     // The writes of one transaction share a revision.
-    if (otherWrite === undefined || otherWrite.call === write.call) continue
+    if (otherWrite === undefined || otherWrite.callNumber === write.callNumber) continue
     const text = `revision ${write.version} was given to two writes, of ${otherWrite.operation.key} and ${write.operation.key}`
-    violations.push({ type: 'duplicate', text, calls: [otherWrite.call, write.call] })
+    violations.push({ type: 'duplicate', text, callNumbers: [otherWrite.callNumber, write.callNumber] })
   }
   return violations
 }

@@ -12,7 +12,7 @@ import type { ProcessCluster } from '../cluster/process-cluster.ts'
  */
 export type ObservedRepair = Pick<Repair, 'what' | 'why'> & { readonly node: string; readonly time: number }
 
-export class Vitals {
+export class MemoryAndRepairMonitor {
   /** The peak resident set size of each node over all its processes, in bytes. */
   readonly peakMemoryBytes = new Map<string, number>()
   readonly #repairs = new Map<string, ObservedRepair>()

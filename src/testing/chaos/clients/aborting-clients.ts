@@ -4,7 +4,12 @@
 import { connect } from 'node:net'
 import type { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, signalWithTimeout, sleepUnlessAborted } from './client-loops.ts'
+import {
+  type ClientLoops,
+  type LoopIteration,
+  signalWithTimeout,
+  sleepUnlessAborted,
+} from './client-loops.ts'
 import { choosePrefix, storeName } from './keys.ts'
 import {
   chooseLargeKeys,
@@ -51,9 +56,9 @@ export class AbortingClients {
     loops.add('crowd', 12_000, (iteration) => this.#stallManyClients(iteration))
   }
 
-  async #abandonRawRequest(iteration: Iteration, protocol: RawProtocol): Promise<void> {
+  async #abandonRawRequest(iteration: LoopIteration, protocol: RawProtocol): Promise<void> {
     const { random } = iteration
-    const { abortingToken: token } = this.#cluster
+    const { abortingClientsToken: token } = this.#cluster
     const write = random.happens(0.25) ? this.#chooseWrite(random) : undefined
     const request =
       write === undefined
@@ -66,7 +71,7 @@ export class AbortingClients {
     await this.#sendAndAbandon(iteration, {
       port: this.#choosePort(random, protocol),
       request: sendsWholeRequest ? request : request.subarray(0, cutOffset),
-      readBytes: sendsWholeRequest
+      responseBytesToRead: sendsWholeRequest
         ? logUniformBelow(random, write === undefined ? 16 * maxValueBytes : 8)
         : 0,
       stallMs: chooseStallMs(random),
@@ -77,14 +82,14 @@ export class AbortingClients {
    * Disconnects in the middle of a streamed response, while the node is still producing it. The client reads
    * until the moment when it disconnects, because a client that stops reading makes the node stop producing.
    */
-  #abandonStream(iteration: Iteration): Promise<void> {
+  #abandonStream(iteration: LoopIteration): Promise<void> {
     const { random } = iteration
-    const request = streamRequest(this.#cluster.abortingToken, random)
+    const request = streamRequest(this.#cluster.abortingClientsToken, random)
     const readBytes = logUniformBelow(random, 4 * maxValueBytes)
     return this.#sendAndAbandon(iteration, {
       port: this.#choosePort(random, rawRest),
       request,
-      readBytes,
+      responseBytesToRead: readBytes,
       stallMs: 0,
     })
   }
@@ -93,17 +98,17 @@ export class AbortingClients {
    * Makes many clients of one node stop reading at the same time, so that the node must buffer their
    * responses.
    */
-  async #stallManyClients(iteration: Iteration): Promise<void> {
+  async #stallManyClients(iteration: LoopIteration): Promise<void> {
     const { random } = iteration
     const protocol = random.pick([rawRest, rawRedis])
     const port = this.#choosePort(random, protocol)
     const stalledRequests = Array.from({ length: 8 + random.below(24) }, () => {
-      const request = protocol.buildReadRequest(this.#cluster.abortingToken, random)
+      const request = protocol.buildReadRequest(this.#cluster.abortingClientsToken, random)
       const iterationWithOwnSignal = { ...iteration, signal: AbortSignal.any([iteration.signal]) }
       return this.#sendAndAbandon(iterationWithOwnSignal, {
         port,
         request,
-        readBytes: 0,
+        responseBytesToRead: 0,
         stallMs: 1000 + random.below(8000),
       })
     })
@@ -112,17 +117,17 @@ export class AbortingClients {
 
   /** Sends a request, reads part of the response, stops reading for a while, and disconnects. */
   async #sendAndAbandon(
-    { random, signal }: Iteration,
+    { random, signal }: LoopIteration,
     plan: {
       readonly port: number
       readonly request: Buffer
-      readonly readBytes: number
+      readonly responseBytesToRead: number
       readonly stallMs: number
     },
   ): Promise<void> {
     const disconnectMode = random.pick(['close', 'reset', 'half-close'])
     const doneReading = new AbortController()
-    let remainingBytes = plan.readBytes
+    let remainingBytes = plan.responseBytesToRead
     let responseStart = ''
     const buffer = Buffer.allocUnsafe(65_536)
     const socket = connect({
@@ -160,8 +165,8 @@ export class AbortingClients {
   }
 
   /** Abandons an SDK call: either aborts it with a signal, or breaks out of its iterator early. */
-  async #abandonSdkCall({ random, signal: stopSignal }: Iteration): Promise<void> {
-    await using client = this.#cluster.connect(random, this.#cluster.abortingToken)
+  async #abandonSdkCall({ random, signal: stopSignal }: LoopIteration): Promise<void> {
+    await using client = this.#cluster.connect(random, this.#cluster.abortingClientsToken)
     const store = client.store(storeName)
     this.abandonedCount++
     if (random.happens(0.25)) {

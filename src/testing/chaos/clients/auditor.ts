@@ -1,7 +1,7 @@
 // Chaos clients that check the audit log, key counts, and listings with a delimiter.
 
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import type { ClientLoops, Iteration } from './client-loops.ts'
+import type { ClientLoops, LoopIteration } from './client-loops.ts'
 import { largeKeys, largePrefix, storeName } from './keys.ts'
 
 /**
@@ -29,7 +29,7 @@ export class Auditor {
    * ranges contain no keys, because the linearizability checker cannot model a range delete that removes
    * keys.
    */
-  async #deleteRangeAndCheckLog({ random, signal }: Iteration): Promise<void> {
+  async #deleteRangeAndCheckLog({ random, signal }: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const range = { prefix: `audited/${this.#revisionByDeletedPrefix.size}/` }
     this.#revisionByDeletedPrefix.set(range.prefix, undefined)
@@ -49,7 +49,7 @@ export class Auditor {
     }
   }
 
-  async #countAndList({ random, signal }: Iteration): Promise<void> {
+  async #countAndList({ random, signal }: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const store = sdkClient.store(storeName)
     const { count } = await store.count({ prefix: largePrefix, signal })

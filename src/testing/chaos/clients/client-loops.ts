@@ -7,7 +7,7 @@ import { noEffectCodes } from './rest-client.ts'
 import type { UnexpectedResponse } from './workload.ts'
 
 /** The arguments for one repetition of a client's action. `signal` aborts when the run ends. */
-export type Iteration = { readonly client: string; readonly random: Random; readonly signal: AbortSignal }
+export type LoopIteration = { readonly client: string; readonly random: Random; readonly signal: AbortSignal }
 
 export type LoopOptions = {
   readonly seed: number
@@ -31,7 +31,7 @@ export class ClientLoops {
    * Starts a client that repeats `action`, with pauses of `pauseMs` on average. An error that no outage
    * explains is recorded as unexpected.
    */
-  add(client: string, pauseMs: number, action: (iteration: Iteration) => Promise<void>): void {
+  add(client: string, pauseMs: number, action: (iteration: LoopIteration) => Promise<void>): void {
     const seedSource = new Random(this.#random.below(2 ** 31))
     const signal = AbortSignal.any([this.#stopController.signal])
     const repeatUntilStopped = async () => {

@@ -27,8 +27,8 @@ export const counterKeys = ['hits', 'visits']
  * Returns the eight keys of one generation, a phase of the run in which all clients compete for the same
  * keys. The workload regularly moves on to the next generation.
  */
-export function keysOfGeneration(generation: number): readonly string[] {
-  return Array.from({ length: 8 }, (_, index) => `g${generation}-${index}`)
+export function keySetAt(keySetIndex: number): readonly string[] {
+  return Array.from({ length: 8 }, (_, index) => `g${keySetIndex}-${index}`)
 }
 
 export const largePrefix = 'large/'

@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../../protocol/errors.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, sleepUnlessAborted } from './client-loops.ts'
+import { type ClientLoops, type LoopIteration, sleepUnlessAborted } from './client-loops.ts'
 import { leasedStore } from './keys.ts'
 
 const keysPerLease = 3
@@ -16,7 +16,7 @@ export function startLeaseClients(cluster: ProcessCluster, loops: ClientLoops): 
  * Writes keys under a lease, and then revokes the lease. Rejects if the keys vanish before the lease's signal
  * aborts, outlive the revocation, do not vanish together, or exceed the quota.
  */
-async function useLease(cluster: ProcessCluster, { random, signal }: Iteration): Promise<void> {
+async function useLease(cluster: ProcessCluster, { random, signal }: LoopIteration): Promise<void> {
   await using client = cluster.connect(random)
   const store = client.store(leasedStore.name)
   await using lease = await client.lease(random.pick([500, 2000]), { signal })

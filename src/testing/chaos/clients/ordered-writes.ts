@@ -31,7 +31,7 @@ export type BurstOptions = {
  */
 type BurstWrite = {
   readonly type: 'write' | 'increment' | 'range'
-  readonly name: string
+  readonly callLabel: string
   readonly keys: readonly string[]
   readonly send: () => Promise<{ readonly revision: number }>
 }
@@ -79,8 +79,8 @@ export async function checkOrder(
     )
     if (earlierWrite === undefined) continue
     const [earlierText, laterText] = [earlierWrite, laterWrite].map(
-      ({ callIndex, name, keys, revision }) =>
-        `call ${callIndex} (${name} of ${keys.join(', ')}) got revision ${revision}`,
+      ({ callIndex, callLabel, keys, revision }) =>
+        `call ${callIndex} (${callLabel} of ${keys.join(', ')}) got revision ${revision}`,
     )
     throw new Error(`writes took effect out of order: ${earlierText}, and ${laterText}`)
   }
@@ -112,9 +112,9 @@ function chooseWrite(
   const allKeys = ['a', 'b', 'c'].map((name) => prefix + name)
   const key = random.pick(allKeys)
   const value = String(callIndex)
-  const createWrite = (name: string, send: BurstWrite['send'], keys = [key]): BurstWrite => ({
+  const createWrite = (callLabel: string, send: BurstWrite['send'], keys = [key]): BurstWrite => ({
     type: 'write',
-    name,
+    callLabel,
     keys,
     send,
   })
@@ -134,7 +134,7 @@ function chooseWrite(
         .onSuccess(op.set(store, key, value))
         .commit(),
     ),
-    { type: 'increment', name: 'increment', keys: [key], send: () => store.incrementDetailed(key) },
-    { type: 'range', name: 'deleteRange', keys: allKeys, send: () => store.deleteRange({ prefix }) },
+    { type: 'increment', callLabel: 'increment', keys: [key], send: () => store.incrementDetailed(key) },
+    { type: 'range', callLabel: 'deleteRange', keys: allKeys, send: () => store.deleteRange({ prefix }) },
   ])
 }

@@ -8,13 +8,13 @@ import { eventsOf, linesOf } from '../../../sdk/transport/byte-lines.ts'
 import { readWatchEvent } from '../../../sdk/watch/events.ts'
 import type { Change, Listing, WatchRecord } from '../checks/stream-verdict.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, signalWithTimeout } from './client-loops.ts'
+import { type ClientLoops, type LoopIteration, signalWithTimeout } from './client-loops.ts'
 import { choosePrefix, largeKeys, largePrefix, storeName, storePath } from './keys.ts'
 import { RedisClient } from './redis-client.ts'
 import { decodeBase64Value, decodeValue } from './values.ts'
 
 /** The timeout of one request, in milliseconds. */
-const timeoutMs = 10_000
+const requestTimeoutMs = 10_000
 
 type WatchStart = { readonly snapshot?: true; readonly from?: number }
 
@@ -42,7 +42,7 @@ export class ListingAndWatchClients {
   }
 
   /** Lists keys page by page, and requests each page from a random node. */
-  async #listPages(iteration: Iteration): Promise<void> {
+  async #listPages(iteration: LoopIteration): Promise<void> {
     const { client, random } = iteration
     const prefix = choosePrefix(random)
     const includesValues = random.happens(0.6)
@@ -62,7 +62,7 @@ export class ListingAndWatchClients {
     }
   }
 
-  async #listStream(iteration: Iteration): Promise<void> {
+  async #listStream(iteration: LoopIteration): Promise<void> {
     const { client, random } = iteration
     const prefix = choosePrefix(random)
     const includesValues = random.happens(0.6)
@@ -71,7 +71,7 @@ export class ListingAndWatchClients {
     const path = `keys?prefix=${prefix}&values=${includesValues}&reverse=${reverse}`
     const response = await this.#getFromRandomNode(iteration, path, { accept: 'application/x-ndjson' })
     const items: Change[] = []
-    for await (const text of linesOf(bodyOf(response), { idleTimeoutMs: timeoutMs })) {
+    for await (const text of linesOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
       const line = JSON.parse(text) as ListedKey | StreamEnd
       if ('error' in line) throw errorOf(line.error)
       if ('key' in line) {
@@ -86,7 +86,7 @@ export class ListingAndWatchClients {
     throw new Error('a complete response lacks the last line of its listing')
   }
 
-  async #listBySdk({ client, random, signal }: Iteration): Promise<void> {
+  async #listBySdk({ client, random, signal }: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const minRevision = this.#acknowledgedRevision()
     const items: Change[] = []
@@ -102,7 +102,7 @@ export class ListingAndWatchClients {
     this.listings.push({ client, prefix: largePrefix, minRevision, revision, items })
   }
 
-  async #listAtPastRevision({ client, random, signal }: Iteration): Promise<void> {
+  async #listAtPastRevision({ client, random, signal }: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const prefix = choosePrefix(random)
     const pastRevision = Math.max(0, this.#acknowledgedRevision() - random.below(500))
@@ -119,7 +119,7 @@ export class ListingAndWatchClients {
    * Reads the changes in a range of revisions from the store's history. They are recorded like the events of
    * a watch, because a watch of that range must deliver the same changes.
    */
-  async #readHistory({ client, random, signal }: Iteration): Promise<void> {
+  async #readHistory({ client, random, signal }: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const prefix = choosePrefix(random)
     const to = this.#acknowledgedRevision()
@@ -140,7 +140,7 @@ export class ListingAndWatchClients {
    * Lists the large keys with the Redis command SCAN or KEYS, and checks that all of them are returned. Only
    * these keys can be checked, because they always exist and a Redis reply has no revision.
    */
-  async #listByRedis({ random }: Iteration): Promise<void> {
+  async #listByRedis({ random }: LoopIteration): Promise<void> {
     const connection = new RedisClient(this.#cluster, (nodes) => random.pick(nodes))
     const command = random.pick(['SCAN', 'KEYS'] as const)
     const keys = await connection.list(command, `${largePrefix}*`).finally(() => connection.close())
@@ -151,7 +151,7 @@ export class ListingAndWatchClients {
     }
   }
 
-  async #watchByRest(iteration: Iteration): Promise<void> {
+  async #watchByRest(iteration: LoopIteration): Promise<void> {
     const prefix = choosePrefix(iteration.random)
     const watchStart = this.#chooseStart(iteration)
     const minRevision = this.#acknowledgedRevision()
@@ -159,7 +159,7 @@ export class ListingAndWatchClients {
     const signal = signalWithTimeout(500 + iteration.random.below(3000), iteration.signal)
     const response = await this.#getFromRandomNode({ ...iteration, signal }, `watch?${query.join('&')}`)
     async function* events(): AsyncGenerator<WatchEvent> {
-      for await (const event of eventsOf(bodyOf(response), { idleTimeoutMs: timeoutMs })) {
+      for await (const event of eventsOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
         if (['closing', 'lagged', 'compacted'].includes(event.event)) return
         const watchEvent = readWatchEvent(event)
         if (watchEvent === undefined) throw new Error(`a watch sent the event ${event.event}`)
@@ -177,7 +177,7 @@ export class ListingAndWatchClients {
    * Watches through the SDK for long enough to span several faults, so that the SDK resumes the watch at
    * other nodes.
    */
-  async #watchBySdk(iteration: Iteration): Promise<void> {
+  async #watchBySdk(iteration: LoopIteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(iteration.random)
     const minRevision = this.#acknowledgedRevision()
     const watchStart: WatchStart = iteration.random.happens(0.5) ? { snapshot: true } : { from: minRevision }
@@ -191,7 +191,7 @@ export class ListingAndWatchClients {
     })
   }
 
-  #chooseStart({ random }: Iteration): WatchStart {
+  #chooseStart({ random }: LoopIteration): WatchStart {
     const from = Math.max(0, this.#acknowledgedRevision() - random.below(200))
     return random.pick<WatchStart>([{}, { snapshot: true }, { from }])
   }
@@ -232,14 +232,14 @@ export class ListingAndWatchClients {
   }
 
   async #getFromRandomNode(
-    { random, signal }: Iteration,
+    { random, signal }: LoopIteration,
     path: string,
     headers: Record<string, string> = {},
   ): Promise<Response> {
     const { http } = this.#cluster.node(random.pick(this.#cluster.ids))
     const response = await fetch(`${http}${storePath}/${path}`, {
       headers: { ...headers, authorization: `Bearer ${this.#cluster.token}` },
-      signal: signalWithTimeout(timeoutMs, signal),
+      signal: signalWithTimeout(requestTimeoutMs, signal),
     })
     if (!response.ok) throw errorOf((await response.json()) as Problem)
     return response

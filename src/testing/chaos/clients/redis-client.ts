@@ -1,7 +1,7 @@
 // The chaos client for the Redis protocol. It uses `ioredis`, as an application would.
 
 import { type ChainableCommander, Redis } from 'ioredis'
-import type { KeyResult, Result, Step, Transaction } from '../../linearizability/key-value.ts'
+import type { KeyResult, Result, Transaction, TransactionStep } from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName } from './keys.ts'
 import { type CallOutcome, type KeyCall, readResultOf } from './rest-client.ts'
@@ -40,7 +40,7 @@ export class RedisClient {
    * Counts the calls. Each operation can be sent with several equivalent Redis commands, and this counter
    * selects them in rotation.
    */
-  #commandFormCounter = 0
+  #commandVariantCounter = 0
 
   constructor(cluster: ProcessCluster, pickNode: (nodes: readonly string[]) => string) {
     this.#cluster = cluster
@@ -49,14 +49,16 @@ export class RedisClient {
 
   /** Executes one operation. Rejects if the API's contract does not permit the reply. */
   execute(operation: RedisCall): Promise<CallOutcome> {
-    return this.#call(operation.type, (redis) => runOperation(redis, operation, this.#commandFormCounter++))
+    return this.#call(operation.type, (redis) =>
+      runOperation(redis, operation, this.#commandVariantCounter++),
+    )
   }
 
   /** Reads several keys atomically. Rejects if the API's contract does not permit the reply. */
   readMany(keys: readonly string[]): Promise<CallOutcome> {
     return this.#call('get', async (redis) => ({
       type: 'done',
-      results: (await getMany(redis, keys, this.#commandFormCounter++)).map(readResultOf),
+      results: (await getMany(redis, keys, this.#commandVariantCounter++)).map(readResultOf),
     }))
   }
 
@@ -147,19 +149,19 @@ export class RedisClient {
 async function runOperation(
   redis: Redis,
   operation: RedisCall,
-  commandForm: number,
+  commandVariant: number,
 ): Promise<Result | undefined> {
   switch (operation.type) {
     case 'get':
       return readResultOf(await redis.getBuffer(operation.key))
     case 'set':
       if (operation.condition !== undefined) throw new Error('A condition is a transaction here')
-      await runSet(redis, operation.key, encodeValue(operation.value), commandForm)
+      await runSet(redis, operation.key, encodeValue(operation.value), commandVariant)
       return { type: 'written' }
     case 'delete':
       return { type: 'deleted', existed: (await redis.del(operation.key)) === 1 }
     case 'increment':
-      return { type: 'counted', value: Number(await runIncrement(redis, operation, commandForm)) }
+      return { type: 'counted', value: Number(await runIncrement(redis, operation, commandVariant)) }
     case 'transaction':
       return operation.when === undefined
         ? runWatchedTransaction(redis, operation.steps)
@@ -179,19 +181,19 @@ async function execTransaction(multi: ChainableCommander): Promise<unknown[]> {
 async function getMany(
   redis: Redis,
   keys: readonly string[],
-  commandForm: number,
+  commandVariant: number,
 ): Promise<(Buffer | null)[]> {
-  if (commandForm % 3 === 0) return redis.mgetBuffer(...keys)
+  if (commandVariant % 3 === 0) return redis.mgetBuffer(...keys)
   const values =
-    commandForm % 3 === 1
+    commandVariant % 3 === 1
       ? await execTransaction(redis.multi(keys.map((key) => ['getBuffer', key])))
       : await redis.callBuffer('EVAL_RO', "return redis.call('mget', unpack(ARGV))", 0, ...keys)
   return values as (Buffer | null)[]
 }
 
-function runSet(redis: Redis, key: string, value: Buffer, commandForm: number): Promise<unknown> {
-  if (commandForm % 2 === 0) return redis.set(key, value)
-  if (commandForm % 4 === 1) return redis.eval("redis.call('set', KEYS[1], ARGV[1])", 1, key, value)
+function runSet(redis: Redis, key: string, value: Buffer, commandVariant: number): Promise<unknown> {
+  if (commandVariant % 2 === 0) return redis.set(key, value)
+  if (commandVariant % 4 === 1) return redis.eval("redis.call('set', KEYS[1], ARGV[1])", 1, key, value)
   // Build the value with several commands in one MULTI block. The values between these commands are invalid,
   // so a client that ever reads one has found a transaction that is not atomic.
   const multiWithoutFirstByte = redis.multi().del(key).setrange(key, 1, value.subarray(1))
@@ -201,16 +203,16 @@ function runSet(redis: Redis, key: string, value: Buffer, commandForm: number): 
 async function runIncrement(
   redis: Redis,
   { key, by }: { readonly key: string; readonly by: number },
-  commandForm: number,
+  commandVariant: number,
 ): Promise<unknown> {
-  if (commandForm % 4 === 0) return redis.incrby(key, by)
-  if (commandForm % 4 === 1) return (await execTransaction(redis.multi().incrby(key, by).persist(key)))[0]
-  return commandForm % 4 === 2
+  if (commandVariant % 4 === 0) return redis.incrby(key, by)
+  if (commandVariant % 4 === 1) return (await execTransaction(redis.multi().incrby(key, by).persist(key)))[0]
+  return commandVariant % 4 === 2
     ? redis.eval(incrementScript, 1, key, by)
     : redis.eval(incrementScript, 0, by, key)
 }
 
-async function setIfAbsent(redis: Redis, [step]: readonly Step[]): Promise<Result> {
+async function setIfAbsent(redis: Redis, [step]: readonly TransactionStep[]): Promise<Result> {
   if (step?.type !== 'set') throw new Error('Only a set has a condition here')
   const response = await redis.set(step.key, encodeValue(step.value), 'NX')
   return response === null ? { type: 'declined' } : { type: 'done', results: [{ type: 'written' }] }
@@ -220,7 +222,10 @@ async function setIfAbsent(redis: Redis, [step]: readonly Step[]): Promise<Resul
  * Runs an optimistic transaction: watches and reads some keys, and then writes the others. The writes take
  * effect only if no client has changed a watched key.
  */
-async function runWatchedTransaction(redis: Redis, steps: readonly Step[]): Promise<Result | undefined> {
+async function runWatchedTransaction(
+  redis: Redis,
+  steps: readonly TransactionStep[],
+): Promise<Result | undefined> {
   const readKeys = steps.filter(({ type }) => type === 'get').map(({ key }) => key)
   const resultByKey = new Map<string, KeyResult>()
   if (readKeys.length > 0) {

@@ -4,7 +4,13 @@
 import { TrivetError } from '../../../protocol/errors.ts'
 import { type Client, check, connect, op, type Store, type TransactionCondition } from '../../../sdk/index.ts'
 import type { DeleteOperation, GetOperation, SetOperation } from '../../../sdk/operations.ts'
-import type { KeyResult, Operation, Result, Step, Transaction } from '../../linearizability/key-value.ts'
+import type {
+  KeyResult,
+  Operation,
+  Result,
+  Transaction,
+  TransactionStep,
+} from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName, storePath } from './keys.ts'
 import { decodeValue, encodeValue } from './values.ts'
@@ -45,7 +51,7 @@ export type KeyCall = Extract<Operation, { type: 'get' | 'set' | 'delete' | 'inc
  * `key` is the Idempotency-Key header of a write. `maxStale` is how old the result of a read may be, in
  * milliseconds.
  */
-type RestOptions = { readonly key?: string; readonly maxStale?: number | undefined }
+type RestOptions = { readonly idempotencyKey?: string; readonly maxStale?: number | undefined }
 
 export function stalenessQuery(maxStale: number | undefined): string {
   return maxStale === undefined ? '' : `?maxStale=${maxStale}ms`
@@ -88,11 +94,11 @@ export async function callRestWithRetries(
   cluster: ProcessCluster,
   nodes: readonly string[],
   operation: Exclude<KeyCall, { type: 'get' }>,
-  key: string,
+  idempotencyKey: string,
 ): Promise<CallOutcome> {
   let outcomeSoFar: CallOutcome = { type: 'fail', reason: 'there are no nodes' }
   for (const node of nodes) {
-    const outcome = await callRest(cluster, node, operation, { key })
+    const outcome = await callRest(cluster, node, operation, { idempotencyKey })
     // Keep an unknown outcome if the retry fails without effect, because the earlier attempt may still have
     // taken effect.
     outcomeSoFar = outcomeSoFar.type === 'info' && outcome.type === 'fail' ? outcomeSoFar : outcome
@@ -105,13 +111,13 @@ function sendRestRequest(
   cluster: ProcessCluster,
   node: string,
   operation: KeyCall,
-  { key, maxStale }: RestOptions,
+  { idempotencyKey, maxStale }: RestOptions,
 ): Promise<Response> {
   const path = `${storePath}/keys/${operation.key}`
   const headers: Record<string, string> = { 'trivet-timeout': serverTimeoutHeader }
   if (operation.type === 'get')
     return cluster.fetch(node, path + stalenessQuery(maxStale), { headers, ms: callTimeoutMs })
-  if (key !== undefined) headers['idempotency-key'] = key
+  if (idempotencyKey !== undefined) headers['idempotency-key'] = idempotencyKey
   if (operation.type === 'increment') {
     headers['content-type'] = 'application/json'
     const body = JSON.stringify({ delta: operation.by })
@@ -316,7 +322,7 @@ function transactionConditionOf({ key, condition }: NonNullable<Transaction['whe
   return condition.type === 'absent' ? check.absent(storeName, key) : check.exists(storeName, key)
 }
 
-function operationOf(step: Step): GetOperation | SetOperation | DeleteOperation {
+function operationOf(step: TransactionStep): GetOperation | SetOperation | DeleteOperation {
   switch (step.type) {
     case 'get':
       return op.get(storeName, step.key)

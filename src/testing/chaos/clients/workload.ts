@@ -4,11 +4,11 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
 import type { CallRequest, History, Invocation } from '../../linearizability/history.ts'
-import type { Condition, Result, Step, Transaction } from '../../linearizability/key-value.ts'
+import type { Condition, Result, Transaction, TransactionStep } from '../../linearizability/key-value.ts'
 import { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { shuffled } from '../faults/fault.ts'
-import { chooseLargeSize, counterKeys, keysOfGeneration, largeKeys } from './keys.ts'
+import { chooseLargeSize, counterKeys, keySetAt, largeKeys } from './keys.ts'
 import { readManyByRest, readOnlyTransactionOf } from './many-reads.ts'
 import { type RedisCall, RedisClient } from './redis-client.ts'
 import { type CallOutcome, callRest, callRestWithRetries, type KeyCall, SdkClient } from './rest-client.ts'
@@ -21,7 +21,7 @@ export type UnexpectedResponse = { readonly time: number; readonly client: strin
  * After this many calls, the clients switch to a fresh set of keys, called a generation. Otherwise calls with
  * an unknown outcome would pile up on the same keys, and make the linearizability check slow.
  */
-const callsPerGeneration = 1200
+const callsPerKeySet = 1200
 
 /** The fraction of calls that read several keys. */
 const multiKeyReadFraction = 0.06
@@ -69,11 +69,9 @@ export class Workload {
 
   /** All keys that were used so far. */
   get keys(): readonly string[] {
-    const generationCount = Math.ceil(this.#callCount / callsPerGeneration)
-    const generationKeys = Array.from({ length: generationCount }, (_, generation) =>
-      keysOfGeneration(generation),
-    )
-    return [...generationKeys.flat(), ...counterKeys, ...largeKeys]
+    const keySetCount = Math.ceil(this.#callCount / callsPerKeySet)
+    const keysOfAllKeySets = Array.from({ length: keySetCount }, (_, keySetIndex) => keySetAt(keySetIndex))
+    return [...keysOfAllKeySets.flat(), ...counterKeys, ...largeKeys]
   }
 
   /** Writes the initial values of the large keys. */
@@ -145,14 +143,14 @@ export class Workload {
       // Schedule the next call. A client that has fallen behind after a slow response skips the missed calls,
       // instead of sending them in a burst.
       nextCallAt = Math.max(nextCallAt, performance.now() - pauseMs) + pauseMs * (0.5 + random.next())
-      const generation = Math.floor(this.#callCount++ / callsPerGeneration)
-      const key = random.pick(keysOfGeneration(generation))
+      const keySetIndex = Math.floor(this.#callCount++ / callsPerKeySet)
+      const key = random.pick(keySetAt(keySetIndex))
       const nodes = shuffled(this.#cluster.ids, random)
       const [node = 'none'] = nodes
       const stalenessBoundMs = random.happens(staleReadFraction) ? random.pick(maxStaleChoicesMs) : undefined
       if (random.happens(multiKeyReadFraction)) {
         const isAtomic = random.happens(0.5)
-        const keys = chooseReadKeys(random, generation, isAtomic)
+        const keys = chooseReadKeys(random, keySetIndex, isAtomic)
         await this.#recordMultiKeyRead(
           { client, node: sdkClient === undefined ? node : 'any', maxStale: stalenessBoundMs },
           { keys, isAtomic },
@@ -163,7 +161,7 @@ export class Workload {
         continue
       }
       if (sdkClient !== undefined && random.happens(0.15)) {
-        const transaction = chooseTransaction(random, { generation, value: newValue, seenVersions })
+        const transaction = chooseTransaction(random, { keySetIndex, newValue, seenVersions })
         const result = await this.#recordCall({ client, node: 'any', operation: transaction }, () =>
           sdkClient.execute(transaction),
         )
@@ -172,7 +170,7 @@ export class Workload {
       }
       const operation =
         chooseLongLivedKeyCall(random, newValue) ??
-        chooseKeyCall(random, { key, value: newValue(), seen: seenVersions.get(key) })
+        chooseKeyCall(random, { key, value: newValue(), seenVersion: seenVersions.get(key) })
       const maxStale = operation.type === 'get' ? stalenessBoundMs : undefined
       const result =
         sdkClient !== undefined
@@ -201,17 +199,16 @@ export class Workload {
     const newValue = valueGeneratorOf(client, random)
     while (!this.#isStopping) {
       await delay(pauseMs * (0.5 + random.next()))
-      const generation = Math.floor(this.#callCount++ / callsPerGeneration)
+      const keySetIndex = Math.floor(this.#callCount++ / callsPerKeySet)
       if (random.happens(multiKeyReadFraction)) {
-        const keys = chooseReadKeys(random, generation, true)
+        const keys = chooseReadKeys(random, keySetIndex, true)
         await this.#recordMultiKeyRead({ client, node: 'any' }, { keys, isAtomic: true }, () =>
           redisClient.readMany(keys),
         )
         continue
       }
       const operation =
-        chooseLongLivedKeyCall(random, newValue) ??
-        chooseRedisOperation(random, { generation, value: newValue })
+        chooseLongLivedKeyCall(random, newValue) ?? chooseRedisOperation(random, { keySetIndex, newValue })
       await this.#recordCall({ client, node: 'any', operation }, () => redisClient.execute(operation))
     }
     redisClient.close()
@@ -316,8 +313,8 @@ function valueGeneratorOf(client: string, random: Random): ValueGenerator {
  * keys that the clients use now. The linearizability checker searches all keys that calls connect as one
  * group, so an atomic read of another key would make its search much larger.
  */
-function chooseReadKeys(random: Random, generation: number, isAtomic: boolean): readonly string[] {
-  const keys = shuffled(keysOfGeneration(generation), random).slice(0, 2 + random.below(4))
+function chooseReadKeys(random: Random, keySetIndex: number, isAtomic: boolean): readonly string[] {
+  const keys = shuffled(keySetAt(keySetIndex), random).slice(0, 2 + random.below(4))
   return isAtomic ? keys : shuffled([...keys, random.pick(largeKeys)], random)
 }
 
@@ -325,20 +322,20 @@ function chooseReadKeys(random: Random, generation: number, isAtomic: boolean): 
 function chooseTransaction(
   random: Random,
   {
-    generation,
-    value,
+    keySetIndex,
+    newValue,
     seenVersions,
   }: {
-    readonly generation: number
-    readonly value: ValueGenerator
+    readonly keySetIndex: number
+    readonly newValue: ValueGenerator
     readonly seenVersions: ReadonlyMap<string, number>
   },
 ): Transaction {
-  const keys = shuffled(keysOfGeneration(generation), random).slice(0, random.happens(0.5) ? 2 : 3)
-  const steps = keys.map((key): Step => {
+  const keys = shuffled(keySetAt(keySetIndex), random).slice(0, random.happens(0.5) ? 2 : 3)
+  const steps = keys.map((key): TransactionStep => {
     const randomFraction = random.next()
     if (randomFraction < 0.3) return { type: 'get', key }
-    return randomFraction < 0.85 ? { type: 'set', key, value: value() } : { type: 'delete', key }
+    return randomFraction < 0.85 ? { type: 'set', key, value: newValue() } : { type: 'delete', key }
   })
   const [key = ''] = keys
   const version = seenVersions.get(key)
@@ -352,29 +349,30 @@ function chooseTransaction(
  */
 function chooseRedisOperation(
   random: Random,
-  { generation, value }: { readonly generation: number; readonly value: ValueGenerator },
+  { keySetIndex, newValue }: { readonly keySetIndex: number; readonly newValue: ValueGenerator },
 ): RedisCall {
-  const key = random.pick(keysOfGeneration(generation))
+  const key = random.pick(keySetAt(keySetIndex))
   const randomFraction = random.next()
-  if (randomFraction < 0.25) return chooseTransaction(random, { generation, value, seenVersions: new Map() })
+  if (randomFraction < 0.25)
+    return chooseTransaction(random, { keySetIndex, newValue, seenVersions: new Map() })
   if (randomFraction < 0.38) {
     const when = { key, condition: { type: 'absent' } } as const
-    return { type: 'transaction', steps: [{ type: 'set', key, value: value() }], when }
+    return { type: 'transaction', steps: [{ type: 'set', key, value: newValue() }], when }
   }
   if (randomFraction < 0.69) return { type: 'get', key }
-  return randomFraction < 0.9 ? { type: 'set', key, value: value() } : { type: 'delete', key }
+  return randomFraction < 0.9 ? { type: 'set', key, value: newValue() } : { type: 'delete', key }
 }
 
 /**
  * Sometimes picks a call on a key that lasts for the whole run: a counter or a large key. Otherwise returns
  * undefined.
  */
-function chooseLongLivedKeyCall(random: Random, value: ValueGenerator): KeyCall | undefined {
+function chooseLongLivedKeyCall(random: Random, newValue: ValueGenerator): KeyCall | undefined {
   if (random.happens(0.04)) {
     const key = random.pick(largeKeys)
     return random.happens(0.5)
       ? { type: 'get', key }
-      : { type: 'set', key, value: value(chooseLargeSize(key, random)) }
+      : { type: 'set', key, value: newValue(chooseLargeSize(key, random)) }
   }
   if (!random.happens(0.2)) return undefined
   const key = random.pick(counterKeys)
@@ -383,14 +381,18 @@ function chooseLongLivedKeyCall(random: Random, value: ValueGenerator): KeyCall 
 
 function chooseKeyCall(
   random: Random,
-  { key, value, seen }: { readonly key: string; readonly value: string; readonly seen: number | undefined },
+  {
+    key,
+    value,
+    seenVersion,
+  }: { readonly key: string; readonly value: string; readonly seenVersion: number | undefined },
 ): KeyCall {
   const randomFraction = random.next()
   if (randomFraction < 0.4) return { type: 'get', key }
   if (randomFraction < 0.65) return { type: 'set', key, value }
   if (randomFraction < 0.72) return { type: 'delete', key }
-  if (seen === undefined || seen === 0 || randomFraction >= 0.94)
+  if (seenVersion === undefined || seenVersion === 0 || randomFraction >= 0.94)
     return { type: 'set', key, value, condition: { type: 'absent' } }
-  const condition: Condition = { type: 'version', version: seen }
+  const condition: Condition = { type: 'version', version: seenVersion }
   return randomFraction < 0.9 ? { type: 'set', key, value, condition } : { type: 'delete', key, condition }
 }

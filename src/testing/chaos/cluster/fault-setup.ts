@@ -50,8 +50,8 @@ export function faultEnvironment(
   {
     main,
     diskHookPath,
-    abortingToken,
-  }: FaultOptions & { readonly main: string; readonly abortingToken: string },
+    abortingClientsToken,
+  }: FaultOptions & { readonly main: string; readonly abortingClientsToken: string },
 ): NodeJS.ProcessEnv {
   const inheritedVariables = Object.entries(process.env).filter(
     ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),
@@ -62,10 +62,10 @@ export function faultEnvironment(
     ...(diskHookPath !== undefined && { LD_PRELOAD: diskHookPath, CHAOS_DISK: node.disk.path }),
     NODE_OPTIONS: `--import=${preloadUrl}`,
     CHAOS_ID: node.id,
-    CHAOS_CLOCK: node.clockFile,
+    CHAOS_CLOCK: node.clockOffsetFile,
     CHAOS_HTTP: `${host}:${node.httpPort}`,
     CHAOS_P2P: `/ip4/${host}/tcp/${node.p2pPort}`,
     CHAOS_REDIS: `${host}:${node.redisPort}`,
-    CHAOS_ABORTING_TOKEN: abortingToken,
+    CHAOS_ABORTING_TOKEN: abortingClientsToken,
   }
 }

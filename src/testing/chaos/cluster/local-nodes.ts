@@ -42,7 +42,7 @@ export type LocalNode = {
    */
   readonly redisPort: number
   readonly data: string
-  readonly clockFile: string
+  readonly clockOffsetFile: string
   readonly disk: DiskControl
   peer: string
 }

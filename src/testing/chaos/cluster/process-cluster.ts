@@ -61,7 +61,7 @@ export class ProcessCluster implements AsyncDisposable {
    * The token of the chaos clients that abandon their requests. A node limits the memory per token, and these
    * clients exhaust that limit. With their own token, they do not block the other clients.
    */
-  readonly abortingToken = newToken()
+  readonly abortingClientsToken = newToken()
   /** Whether the nodes' data and logs are kept after the cluster is disposed. */
   keepsFiles = process.env['TRIVET_TEST_KEEP'] !== undefined
   /** How long a fault waits for a membership change, including the new member's catch-up, in seconds. */
@@ -73,7 +73,7 @@ export class ProcessCluster implements AsyncDisposable {
   /** Called before the cluster kills or stops a node's process. */
   beforeProcessEnd: () => void = () => {}
   /** Called for each line that a node prints. */
-  onLine: (node: string, line: string) => void = () => {}
+  onOutputLine: (node: string, line: string) => void = () => {}
   readonly #options: ProcessClusterOptions
   readonly #mesh: ProxyMesh | undefined
   readonly #nodes = new Map<string, LocalNode>()
@@ -120,8 +120,8 @@ export class ProcessCluster implements AsyncDisposable {
     const p2pPort = firstPort + 1
     const proxyPort = firstPort + 2
     const redisPort = firstPort + 3
-    const clockFile = join(this.directory, `${id}.clock`)
-    await writeFile(clockFile, '0')
+    const clockOffsetFile = join(this.directory, `${id}.clock`)
+    await writeFile(clockOffsetFile, '0')
     this.#nodes.set(id, {
       id,
       http: `http://${host}:${httpPort}`,
@@ -130,7 +130,7 @@ export class ProcessCluster implements AsyncDisposable {
       p2pPort,
       redisPort,
       data: join(this.directory, id),
-      clockFile,
+      clockOffsetFile,
       disk: await DiskControl.create(join(this.directory, `${id}.disk`)),
       peer: '',
     })
@@ -255,13 +255,17 @@ export class ProcessCluster implements AsyncDisposable {
     const inheritedEnvironment =
       faults === undefined
         ? process.env
-        : faultEnvironment(this.node(id), { ...faults, main, abortingToken: this.abortingToken })
+        : faultEnvironment(this.node(id), {
+            ...faults,
+            main,
+            abortingClientsToken: this.abortingClientsToken,
+          })
     const nodeProcess: NodeProcess = new NodeProcess({
       args: [...this.nodeFlags, main, ...args, ...flags],
       env: { ...inheritedEnvironment, ...env },
       isDetached: faults !== undefined,
       onLine: (line, stream) => {
-        if (stream === 'stdout') this.onLine(id, line)
+        if (stream === 'stdout') this.onOutputLine(id, line)
       },
       onUnexpectedEnd: ({ code, signal }) => {
         if (
@@ -322,7 +326,7 @@ export class ProcessCluster implements AsyncDisposable {
 
   /** Sets the offset of the node's wall clock, in milliseconds. Needs the option `faults`. */
   async setClock(id: string, offsetMs: number): Promise<void> {
-    await writeFile(this.node(id).clockFile, String(offsetMs))
+    await writeFile(this.node(id).clockOffsetFile, String(offsetMs))
   }
 
   // ── reports from nodes ───────────────────────────────────────────────────────────────────────────────────────

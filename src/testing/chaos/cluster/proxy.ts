@@ -96,7 +96,7 @@ export class ProxyMesh implements AsyncDisposable {
 
   setLinkQuality(from: string, to: string, quality: LinkQuality): void {
     this.#link(from, to).quality = quality
-    this.#update()
+    this.#applyLinkStates()
   }
 
   /** Restores all links. The bytes that were buffered on cut links are delivered. */
@@ -105,7 +105,7 @@ export class ProxyMesh implements AsyncDisposable {
       link.state = 'open'
       link.quality = perfectLink
     }
-    this.#update()
+    this.#applyLinkStates()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -119,8 +119,8 @@ export class ProxyMesh implements AsyncDisposable {
     )
   }
 
-  #update(): void {
-    for (const connection of [...this.#connections]) connection.update()
+  #applyLinkStates(): void {
+    for (const connection of [...this.#connections]) connection.applyLinkStates()
   }
 
   #link(from: string, to: string): Link {
@@ -160,13 +160,13 @@ export class ProxyMesh implements AsyncDisposable {
       return
     }
     const connection = new ProxiedConnection(
-      { from: from.id, to: to.id, links, callerSocket: socket, port: to.nodePort },
+      { from: from.id, to: to.id, links, callerSocket: socket, targetPort: to.nodePort },
       () => {
         this.#connections.delete(connection)
       },
     )
     this.#connections.add(connection)
-    connection.update()
+    connection.applyLinkStates()
   }
 }
 
@@ -223,14 +223,14 @@ class ProxiedConnection {
       readonly to: string
       readonly links: { readonly toTarget: Link; readonly toCaller: Link }
       readonly callerSocket: Socket
-      readonly port: number
+      readonly targetPort: number
     },
     onClosed: () => void,
   ) {
     this.#nodeIds = [endpoints.from, endpoints.to]
     this.#links = endpoints.links
     this.#callerSocket = endpoints.callerSocket
-    this.#targetPort = endpoints.port
+    this.#targetPort = endpoints.targetPort
     this.#onClosed = onClosed
     this.#callerSocket.setNoDelay(true)
     this.#callerSocket.once('close', () => {
@@ -243,7 +243,7 @@ class ProxiedConnection {
   }
 
   /** Applies the current state of the links to this connection. Call it whenever a link has changed. */
-  update(): void {
+  applyLinkStates(): void {
     // Connect to the target node only once both directions are open, as a TCP handshake would.
     const isOpen = this.#links.toTarget.state === 'open' && this.#links.toCaller.state === 'open'
     if (this.#targetSocket === undefined && isOpen && !this.#callerSocket.destroyed) this.#connect()

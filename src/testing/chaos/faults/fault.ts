@@ -8,7 +8,7 @@ import type { ProcessCluster } from '../cluster/process-cluster.ts'
  * A fault that is planned for one step of the schedule. It does not name its target nodes. The fault chooses
  * them when it begins, among the nodes that exist then.
  */
-export type Injection = {
+export type PlannedFault = {
   readonly fault: string
   /** The seed for the fault's own random choices. */
   readonly seed: number
@@ -26,7 +26,7 @@ export type Corruption = {
   readonly fileName: string
 }
 
-export type Effect = {
+export type InjectedFault = {
   /** Describes what the fault did, for example `n1 n3 | n2` for a partition. */
   readonly description: string
   /** The nodes that the fault affects. */
@@ -63,7 +63,7 @@ export type Fault = {
   readonly mustRunAlone: boolean
   /** Whether a majority works normally during the fault, so that writes must succeed. */
   readonly staysAvailable: boolean
-  readonly begin: (targets: FaultTargets) => Promise<Effect>
+  readonly begin: (targets: FaultTargets) => Promise<InjectedFault>
 }
 
 /**
@@ -82,7 +82,7 @@ export class FaultTargets {
     this.nodeOrder = nodeOrder
   }
 
-  static async choose(cluster: ProcessCluster, injection: Injection): Promise<FaultTargets> {
+  static async choose(cluster: ProcessCluster, injection: PlannedFault): Promise<FaultTargets> {
     const random = new Random(injection.seed)
     const nodeOrder = shuffled(cluster.ids, random)
     const leader = injection.targetsLeader ? await cluster.knownLeader() : undefined
@@ -126,8 +126,8 @@ export async function waitUntilServing(cluster: ProcessCluster, id: string): Pro
 
 export function shuffled<T>(items: readonly T[], random: Random): T[] {
   const remainingItems = [...items]
-  const nodeOrder: T[] = []
+  const shuffledItems: T[] = []
   while (remainingItems.length > 0)
-    nodeOrder.push(...remainingItems.splice(random.below(remainingItems.length), 1))
-  return nodeOrder
+    shuffledItems.push(...remainingItems.splice(random.below(remainingItems.length), 1))
+  return shuffledItems
 }

@@ -2,7 +2,7 @@
 // and low bandwidth.
 
 import type { LinkQuality } from '../cluster/proxy.ts'
-import type { Effect, Fault, FaultTargets } from './fault.ts'
+import type { Fault, FaultTargets, InjectedFault } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
@@ -22,7 +22,11 @@ export const networkFaults: readonly Fault[] = [
       const cutMode = targets.random.pick(['held', 'refused'] as const)
       for (const one of minority)
         for (const other of majority) cutBothDirections(targets, one, other, cutMode)
-      return networkEffect(targets, minority, `${minority.join(' ')} | ${majority.join(' ')}, ${cutMode}`)
+      return injectedNetworkFault(
+        targets,
+        minority,
+        `${minority.join(' ')} | ${majority.join(' ')}, ${cutMode}`,
+      )
     },
   },
   {
@@ -41,7 +45,7 @@ export const networkFaults: readonly Fault[] = [
       }
       for (const [from, to] of directions[cutType]) targets.cluster.mesh.cut(from, to, 'held')
       const description = cutType === 'line' ? `${victim} ⇸ ${other}` : `${victim} is ${cutType}`
-      return networkEffect(targets, [victim], description)
+      return injectedNetworkFault(targets, [victim], description)
     },
   },
   {
@@ -54,7 +58,7 @@ export const networkFaults: readonly Fault[] = [
       const secondHalf = otherNodes.slice(firstHalf.length)
       for (const one of firstHalf)
         for (const other of secondHalf) cutBothDirections(targets, one, other, 'held')
-      return networkEffect(
+      return injectedNetworkFault(
         targets,
         targets.nodeOrder,
         `${firstHalf.join(' ')} – ${bridge} – ${secondHalf.join(' ')}`,
@@ -115,7 +119,7 @@ function cutBothDirections(
 }
 
 /** Applies a latency or bandwidth limit to all links of these nodes, in both directions. */
-function slowLinks(targets: FaultTargets, nodes: readonly string[], quality: LinkQuality): Effect {
+function slowLinks(targets: FaultTargets, nodes: readonly string[], quality: LinkQuality): InjectedFault {
   for (const from of targets.nodeOrder) {
     for (const to of targets.nodeOrder) {
       if (from !== to && (nodes.includes(from) || nodes.includes(to)))
@@ -130,9 +134,13 @@ function slowLinks(targets: FaultTargets, nodes: readonly string[], quality: Lin
       ? `${quality.latencyMs}–${quality.latencyMs + quality.jitterMs} ms`
       : ''
   const affectedText = nodes.length === targets.nodeOrder.length ? 'all links' : nodes.join(', ')
-  return networkEffect(targets, nodes, `${affectedText}: ${delayText}${bandwidthText}`)
+  return injectedNetworkFault(targets, nodes, `${affectedText}: ${delayText}${bandwidthText}`)
 }
 
-function networkEffect({ cluster }: FaultTargets, nodes: readonly string[], description: string): Effect {
+function injectedNetworkFault(
+  { cluster }: FaultTargets,
+  nodes: readonly string[],
+  description: string,
+): InjectedFault {
   return { description, nodes, heal: async () => cluster.mesh.heal() }
 }

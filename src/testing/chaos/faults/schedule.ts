@@ -2,7 +2,7 @@
 // seed gives the same steps.
 
 import { Random } from '../../simulator/random.ts'
-import { type Fault, type Injection, shuffled } from './fault.ts'
+import { type Fault, type PlannedFault, shuffled } from './fault.ts'
 import { faultNamed } from './faults.ts'
 
 export type FaultStep = {
@@ -10,17 +10,17 @@ export type FaultStep = {
   /** Whether this is one of the fixed first steps, which run even if the run's time is up. */
   readonly isFixedFirstStep: boolean
   /** The time without faults before the step, in milliseconds. The step's faults then last for `faultMs`. */
-  readonly gapMs: number
+  readonly pauseBeforeMs: number
   readonly faultMs: number
   /** The faults of the step. They begin one after the other, and end together. */
-  readonly injections: readonly Injection[]
+  readonly injections: readonly PlannedFault[]
 }
 
-const gapRangeMs = { min: 400, max: 1500 }
+const pauseRangeMs = { min: 400, max: 1500 }
 const faultRangeMs = { min: 1000, max: 6000 }
 
 /** Every run begins with these faults on the leader. Each lasts long enough for an election. */
-const fixedFirstSteps = { faults: ['kill', 'partition'], gapMs: 500, faultMs: 3000 }
+const fixedFirstSteps = { faults: ['kill', 'partition'], pauseBeforeMs: 500, faultMs: 3000 }
 
 /**
  * Generates an endless schedule of steps. Each step has one main fault, and every fault is the main fault
@@ -41,7 +41,7 @@ export function* generateSchedule(options: {
     yield {
       number: index + 1,
       isFixedFirstStep: true,
-      gapMs: fixedFirstSteps.gapMs,
+      pauseBeforeMs: fixedFirstSteps.pauseBeforeMs,
       faultMs: fixedFirstSteps.faultMs,
       injections,
     }
@@ -50,24 +50,24 @@ export function* generateSchedule(options: {
   for (let stepNumber = fixedFirstFaults.length + 1; ; stepNumber++) {
     if (remainingFaults.length === 0) remainingFaults = shuffled(options.faults, random)
     const fault = faultNamed(remainingFaults.pop() ?? random.pick(options.faults))
-    const injections = [createInjection(fault, random)]
+    const injections = [planFault(fault, random)]
     // Draw this random number even for a fault that cannot be combined. The later random numbers then depend
     // less on which faults are selected, so a seed keeps a similar schedule.
     const randomForCombining = random.next()
     const combinableFaults = backgroundFaults.filter(({ name }) => name !== fault.name)
     if (randomForCombining < 0.35 && combinableFaults.length > 0 && !fault.mustRunAlone)
-      injections.unshift(createInjection(random.pick(combinableFaults), random))
+      injections.unshift(planFault(random.pick(combinableFaults), random))
     yield {
       number: stepNumber,
       isFixedFirstStep: false,
-      gapMs: randomBetween(gapRangeMs, random),
+      pauseBeforeMs: randomBetween(pauseRangeMs, random),
       faultMs: randomBetween(faultRangeMs, random),
       injections,
     }
   }
 }
 
-function createInjection(fault: Fault, random: Random): Injection {
+function planFault(fault: Fault, random: Random): PlannedFault {
   return { fault: fault.name, seed: random.below(2 ** 31), targetsLeader: random.happens(0.5) }
 }
 

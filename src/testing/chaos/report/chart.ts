@@ -5,7 +5,7 @@ import type { StepRecord } from '../checks/verdict.ts'
 import type { ChaosOutcome } from '../run.ts'
 import type { CommandRecord } from '../user-command.ts'
 import { escapeText } from './escape.ts'
-import type { Series } from './series.ts'
+import type { CallTimeSeries } from './series.ts'
 
 const chartWidth = 1200
 const leftMargin = 64
@@ -30,9 +30,9 @@ export type ChartFrame = {
   readonly durationMs: number
 }
 
-export function chart(
+export function drawChart(
   outcome: ChaosOutcome,
-  series: Series,
+  series: CallTimeSeries,
 ): { readonly svg: string; readonly frame: ChartFrame } {
   const { durationMs, command } = outcome
   const spanMs = Math.max(
@@ -82,13 +82,13 @@ ${violationLines.join('')}
 
 /** The start times of the calls that are involved in a violation. */
 function violationTimes({ violations, events }: ChaosOutcome): readonly number[] {
-  const offendingCalls = new Set(violations.flatMap(({ calls = [] }) => calls))
+  const offendingCalls = new Set(violations.flatMap(({ callNumbers = [] }) => callNumbers))
   return events.flatMap((event) =>
     event.type === 'invoke' && offendingCalls.has(event.call) ? [event.time] : [],
   )
 }
 
-function drawLoadLane({ buckets, bucketMs }: Series, timeToX: TimeScale): LaneDrawing {
+function drawLoadLane({ buckets, bucketMs }: CallTimeSeries, timeToX: TimeScale): LaneDrawing {
   const height = laneHeights.load
   const callsPerSecond = (calls: number) => (calls * 1000) / bucketMs
   const maxRate = Math.max(
@@ -129,7 +129,7 @@ function drawLoadLane({ buckets, bucketMs }: Series, timeToX: TimeScale): LaneDr
  * Draws the latencies on a logarithmic scale, because a normal response takes milliseconds, and a response
  * that waits for an election takes a thousand times as long.
  */
-function drawLatencyLane({ buckets, bucketMs }: Series, timeToX: TimeScale): LaneDrawing {
+function drawLatencyLane({ buckets, bucketMs }: CallTimeSeries, timeToX: TimeScale): LaneDrawing {
   const height = laneHeights.latency
   const minMs = 1
   const maxMs = 10_000
@@ -149,15 +149,15 @@ function drawLatencyLane({ buckets, bucketMs }: Series, timeToX: TimeScale): Lan
     }
     return `<path class="${kind}" d="${path}"/>`
   }
-  const marks = [1, 10, 100, 1000, 10_000].map(
+  const gridLines = [1, 10, 100, 1000, 10_000].map(
     (ms) => [valueToY(ms), ms < 1000 ? `${ms} ms` : `${ms / 1000} s`] as const,
   )
-  return { svg: drawGridLines(marks) + drawLine('p99') + drawLine('p50'), height }
+  return { svg: drawGridLines(gridLines) + drawLine('p99') + drawLine('p50'), height }
 }
 
 function drawRoleLane(outcome: ChaosOutcome, spanMs: number, timeToX: TimeScale): LaneDrawing {
   const rows = outcome.nodes.map((node, row) => {
-    const changes = outcome.roles.filter((change) => change.node === node)
+    const changes = outcome.roleChanges.filter((change) => change.node === node)
     const y = row * laneHeights.role
     const roleRects = changes.map((change, index) =>
       drawRoleRect(change, changes[index + 1]?.time ?? spanMs, y, timeToX),
@@ -190,7 +190,7 @@ function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDr
    * Faults that overlap in the chart are drawn in separate rows. This is the x coordinate up to which each
    * row is occupied.
    */
-  const rowEnds: number[] = []
+  const endXByRow: number[] = []
   const bars = steps.flatMap((step) => {
     const { startedAtMs, healedAtMs, recoveredAtMs, number } = step
     const injections =
@@ -201,9 +201,9 @@ function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDr
       const x = timeToX(startedAtMs)
       const label = `${number} ${fault}`
       const endX = Math.max(timeToX(recoveredAtMs ?? healedAtMs), x + 8 + label.length * 6.2)
-      let row = rowEnds.findIndex((rowEndX) => rowEndX < x)
-      if (row === -1) row = rowEnds.length
-      rowEnds[row] = endX
+      let row = endXByRow.findIndex((rowEndX) => rowEndX < x)
+      if (row === -1) row = endXByRow.length
+      endXByRow[row] = endX
       const y = row * laneHeights.fault
       const recoveryText =
         recoveredAtMs === undefined
@@ -219,7 +219,7 @@ function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDr
       return `<g class="${cssClass}"><title>${escapeText(title)}</title><rect class="held" x="${x}" y="${y + 2}" width="${barWidth}" height="${laneHeights.fault - 4}" rx="2"/><rect class="recovery" x="${roundToTenth(x + barWidth)}" y="${y + laneHeights.fault - 5}" width="${recoveryWidth}" height="3"/><text x="${roundToTenth(x + 4)}" y="${y + 13}">${escapeText(label)}</text></g>`
     })
   })
-  return { svg: bars.join(''), height: Math.max(1, rowEnds.length) * laneHeights.fault }
+  return { svg: bars.join(''), height: Math.max(1, endXByRow.length) * laneHeights.fault }
 }
 
 /**
@@ -230,16 +230,16 @@ function drawOutputLane({ lines }: CommandRecord, timeToX: TimeScale): LaneDrawi
   const rows = (['stdout', 'stderr'] as const).map((stream, row) => {
     const y = row * laneHeights.output
     const streamLines = [...lines.entries()].filter(([, line]) => line.stream === stream)
-    const marks = [...Map.groupBy(streamLines, ([, { time }]) => 4 * Math.floor(timeToX(time) / 4))].map(
-      ([x, group]) => {
-        const title = group
-          .slice(0, 5)
-          .map(([, { text }]) => text)
-          .join('\n')
-        return `<a href="#line-${group[0]?.[0]}"><title>${escapeText(title)}</title><rect class="${stream}" x="${x}" y="${y + 2}" width="3" height="${laneHeights.output - 4}"/></a>`
-      },
-    )
-    return `<text class="tick" x="${leftMargin - 8}" y="${y + 12}" text-anchor="end">${stream}</text>${marks.join('')}`
+    const outputMarks = [
+      ...Map.groupBy(streamLines, ([, { time }]) => 4 * Math.floor(timeToX(time) / 4)),
+    ].map(([x, group]) => {
+      const title = group
+        .slice(0, 5)
+        .map(([, { text }]) => text)
+        .join('\n')
+      return `<a href="#line-${group[0]?.[0]}"><title>${escapeText(title)}</title><rect class="${stream}" x="${x}" y="${y + 2}" width="3" height="${laneHeights.output - 4}"/></a>`
+    })
+    return `<text class="tick" x="${leftMargin - 8}" y="${y + 12}" text-anchor="end">${stream}</text>${outputMarks.join('')}`
   })
   return { svg: rows.join(''), height: rows.length * laneHeights.output }
 }
@@ -257,8 +257,8 @@ function drawTimeAxis(spanMs: number, top: number, timeToX: TimeScale): string {
   return ticks.join('')
 }
 
-function drawGridLines(marks: readonly (readonly [number, string])[]): string {
-  return marks
+function drawGridLines(gridLines: readonly (readonly [number, string])[]): string {
+  return gridLines
     .map(
       ([y, text]) =>
         `<line class="rule" x1="${leftMargin}" x2="${chartWidth - rightMargin}" y1="${y}" y2="${y}"/><text class="tick" x="${leftMargin - 8}" y="${y + 4}" text-anchor="end">${text}</text>`,

@@ -9,19 +9,19 @@ import { longestWriteGapMs, type Violation } from '../checks/verdict.ts'
 import { faultNamed } from '../faults/faults.ts'
 import { describeSkipped } from '../faults/selection.ts'
 import type { ChaosOutcome } from '../run.ts'
-import { chart, roleNames } from './chart.ts'
+import { drawChart, roleNames } from './chart.ts'
 import { outputSection } from './command-output.ts'
 import { escapeText, jsonForScript } from './escape.ts'
-import { quantile, type Series, seriesOf } from './series.ts'
+import { type CallTimeSeries, quantile, seriesOf } from './series.ts'
 import { commandSummary, countCalls, faultStatsOf, faultsNeverInjected, formatSeconds } from './summary.ts'
 
 const readAsset = (name: string) => readFileSync(join(import.meta.dirname, '../assets', name), 'utf8')
 
 /** Returns the HTML of the whole report. */
 export function reportPage(outcome: ChaosOutcome): string {
-  const { options, violations, command, skipped = [] } = outcome
+  const { options, violations, command, skippedFaults = [] } = outcome
   const series = seriesOf(outcome.events, outcome.durationMs)
-  const { svg, frame } = chart(outcome, series)
+  const { svg, frame } = drawChart(outcome, series)
   const hasNoViolation = violations.length === 0
   const title = `Trivet chaos: ${hasNoViolation ? 'no violation' : `${violations.length} violations`}, seed ${options.seed}`
   return `<!doctype html>
@@ -49,7 +49,7 @@ ${legend()}
 </section>
 ${outputSection(outcome)}
 ${faultSection(outcome)}
-${skipped.map((group) => `<p class="checks">${escapeText(describeSkipped(group))}</p>`).join('')}
+${skippedFaults.map((group) => `<p class="checks">${escapeText(describeSkipped(group))}</p>`).join('')}
 ${stepSection(outcome)}
 ${checksSection()}
 </main>
@@ -97,7 +97,7 @@ function reproductionCommandOf({ options, faults }: ChaosOutcome): string {
   ].join(' ')
 }
 
-function summaryTiles(outcome: ChaosOutcome, series: Series): string {
+function summaryTiles(outcome: ChaosOutcome, series: CallTimeSeries): string {
   const { calls, ok, failed, unknown, writes } = countCalls(outcome.events)
   const latencies = series.buckets.flatMap(({ p99 }) => p99 ?? []).toSorted((a, b) => a - b)
   const recoveryTimesMs = outcome.steps.flatMap(({ recoveredAtMs, healedAtMs }) =>
@@ -154,7 +154,7 @@ function faultSection(outcome: ChaosOutcome): string {
   const htmlParts = rows.map(
     ({
       fault,
-      count,
+      injectionCount: count,
       recoveryMs,
       writeGapMs,
     }) => `<tr><th scope="row" title="${escapeText(faultNamed(fault).description)}">${escapeText(fault)}</th><td>${count}</td>
@@ -222,10 +222,7 @@ function callsByNumber(events: readonly HistoryEvent[]): ReadonlyMap<number, Cal
 }
 
 /** Renders the calls of a violation as a table, with one bar on a time axis for each call. */
-function violationCallTable(
-  { calls: callNumbers = [] }: Violation,
-  calls: ReadonlyMap<number, CallRecord>,
-): string {
+function violationCallTable({ callNumbers = [] }: Violation, calls: ReadonlyMap<number, CallRecord>): string {
   const sortedCalls = callNumbers
     .flatMap((number) => calls.get(number) ?? [])
     .toSorted((a, b) => a.invokedAt - b.invokedAt)

@@ -6,7 +6,7 @@ import type { HistoryEvent } from '../../linearizability/history.ts'
  * The calls of one time interval. A call counts in the interval in which it ended. The latencies are those of
  * successful calls, in milliseconds.
  */
-type Bucket = {
+type TimeBucket = {
   /** The start of the interval, in milliseconds since the run began. */
   readonly time: number
   /**
@@ -20,13 +20,13 @@ type Bucket = {
   readonly p99: number | undefined
 }
 
-export type Series = { readonly bucketMs: number; readonly buckets: readonly Bucket[] }
+export type CallTimeSeries = { readonly bucketMs: number; readonly buckets: readonly TimeBucket[] }
 
 /** The chart shows at most this many buckets. No bucket is shorter than half a second. */
 const maxBuckets = 400
 const minBucketMs = 500
 
-export function seriesOf(events: readonly HistoryEvent[], durationMs: number): Series {
+export function seriesOf(events: readonly HistoryEvent[], durationMs: number): CallTimeSeries {
   const bucketMs = Math.max(minBucketMs, Math.ceil(durationMs / maxBuckets / 500) * 500)
   // Round down, which drops the partial interval at the end of the run. That interval is too short for a
   // meaningful rate.

@@ -36,7 +36,7 @@ export function countCalls(events: readonly HistoryEvent[]): CallCounts {
 
 export type FaultStats = {
   readonly fault: string
-  readonly count: number
+  readonly injectionCount: number
   /** The median and the longest time until all nodes served clients again, in milliseconds. */
   readonly recoveryMs: MedianAndMax
   readonly writeGapMs: MedianAndMax
@@ -59,7 +59,7 @@ export function faultStatsOf({
   return [...stepsByFault]
     .map(([fault, occurrences]) => ({
       fault,
-      count: occurrences.length,
+      injectionCount: occurrences.length,
       recoveryMs: medianAndMaxOf(
         occurrences.flatMap(({ step }) =>
           step.recoveredAtMs === undefined ? [] : [step.recoveredAtMs - step.healedAtMs],
@@ -101,25 +101,25 @@ export function summaryOf(outcome: ChaosOutcome): string {
     steps,
     replicas,
     keptDirectory,
-    streams,
+    listingsAndWatches,
     abandonedRequestCount,
     repairs,
     peakMemoryBytes,
   } = outcome
   const { calls, ok, failed, unknown, writes, increments } = countCalls(outcome.events)
-  const { command, skipped = [] } = outcome
+  const { command, skippedFaults = [] } = outcome
   const rows = faultStatsOf(outcome)
   const neverInjectedNames = faultsNeverInjected(outcome)
   const nameWidth = Math.max(5, ...rows.map(({ fault }) => fault.length))
   const keyCount = replicas[0]?.keys.size ?? 0
-  const changeCount = streams.watches.reduce((sum, watch) => sum + watch.changes.length, 0)
+  const changeCount = listingsAndWatches.watches.reduce((sum, watch) => sum + watch.changes.length, 0)
   const lines = [
     '',
     `${calls} calls: ${ok} answered (${writes} writes, ${increments} of them increments), ${failed} refused, ${unknown} of unknown outcome`,
     ...(command !== undefined
       ? []
       : [
-          `${streams.listings.length} pages, listings and snapshots; ${streams.watches.length} watches with ${changeCount} changes; ${abandonedRequestCount} requests abandoned`,
+          `${listingsAndWatches.listings.length} pages, listings and snapshots; ${listingsAndWatches.watches.length} watches with ${changeCount} changes; ${abandonedRequestCount} requests abandoned`,
         ]),
     `${steps.length} steps on ${outcome.nodes.length} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed}; ${keyCount} keys at the end; ${repairs.length} repairs`,
     ...repairs.map(({ node, time, why }) => `  ${node} after ${formatSeconds(time)}: ${why}`),
@@ -127,10 +127,10 @@ export function summaryOf(outcome: ChaosOutcome): string {
     '',
     `${'fault'.padEnd(nameWidth)}  times  recovery (median, longest)  without a write (median, longest)`,
     ...rows.map(
-      ({ fault, count, recoveryMs, writeGapMs }) =>
+      ({ fault, injectionCount: count, recoveryMs, writeGapMs }) =>
         `${fault.padEnd(nameWidth)}  ${String(count).padStart(5)}  ${formatSeconds(recoveryMs.median).padStart(8)}  ${formatSeconds(recoveryMs.max).padStart(8)}          ${formatSeconds(writeGapMs.median).padStart(8)}  ${formatSeconds(writeGapMs.max).padStart(8)}`,
     ),
-    ...skipped.map(describeSkipped),
+    ...skippedFaults.map(describeSkipped),
     ...(neverInjectedNames.length === 0 ? [] : [`no time for: ${neverInjectedNames.join(', ')}`]),
     '',
     violations.length === 0

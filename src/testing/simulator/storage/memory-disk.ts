@@ -32,7 +32,7 @@ type Inode = { readonly type: 'directory' } | MemoryFile
  * One atomic change of directory entries. A rename is a single change, so it happens completely or not at
  * all.
  */
-type NameChange = readonly { readonly path: string; readonly inode: Inode | undefined }[]
+type DirectoryEntryChange = readonly { readonly path: string; readonly inode: Inode | undefined }[]
 
 /** A point-in-time image of a disk: every path, with a copy of its file. */
 export type DiskImage = ReadonlyMap<string, Inode>
@@ -72,16 +72,16 @@ type ScheduledHang = {
   readonly path: string
   readonly released: Promise<void>
   /** How many more matching calls pass before the first call hangs. */
-  skip: number
+  callsToSkip: number
   /** How many more matching calls will hang. */
-  count: number
+  callsToHang: number
 }
 
 type ScheduledFailure = {
   readonly call: DiskCall
   readonly code: string
   readonly path: string
-  skip: number
+  callsToSkip: number
 }
 
 export class MemoryDisk implements Disk {
@@ -90,7 +90,7 @@ export class MemoryDisk implements Disk {
   capacity: number
   readonly #random: () => number
   readonly #syncs: boolean
-  readonly #pause: MemoryDiskOptions['pause']
+  readonly #simulateLatency: MemoryDiskOptions['pause']
   /**
    * One function for each disk call in progress. If the process ends during the call, the function simulates
    * a torn write: it writes only a random prefix of the call's bytes.
@@ -98,7 +98,7 @@ export class MemoryDisk implements Disk {
   readonly #tornWriteCallbacks = new Set<() => void>()
   #inodeByPath = new Map<string, Inode>([['/', { type: 'directory' }]])
   #durableInodeByPath = new Map(this.#inodeByPath)
-  #unsyncedNameChanges: NameChange[] = []
+  #unsyncedEntryChanges: DirectoryEntryChange[] = []
   #scheduledFailures: ScheduledFailure[] = []
   #hangs: ScheduledHang[] = []
   readonly #hangReleases = new Set<() => void>()
@@ -111,12 +111,12 @@ export class MemoryDisk implements Disk {
   #isStopped = false
   #onStop: () => void = () => {}
   /** Incremented by every restart, so that the calls and file handles of an earlier process never return. */
-  #generation = 0
+  #restartCount = 0
 
   constructor(options: MemoryDiskOptions) {
     this.#random = seeded(options.seed)
     this.#syncs = options.syncs ?? true
-    this.#pause = options.pause
+    this.#simulateLatency = options.pause
     this.capacity = options.capacity ?? Number.POSITIVE_INFINITY
   }
 
@@ -148,10 +148,10 @@ export class MemoryDisk implements Disk {
   losePower(options: { readonly keep?: number } = {}): void {
     const keepProbability = options.keep ?? this.#random()
     this.#restart()
-    for (const change of this.#unsyncedNameChanges) {
-      if (this.#random() < keepProbability) applyNameChange(this.#durableInodeByPath, change)
+    for (const change of this.#unsyncedEntryChanges) {
+      if (this.#random() < keepProbability) applyEntryChange(this.#durableInodeByPath, change)
     }
-    this.#unsyncedNameChanges = []
+    this.#unsyncedEntryChanges = []
     for (const path of [...this.#durableInodeByPath.keys()].sort()) {
       if (path !== '/' && !this.#durableInodeByPath.has(dirname(path))) this.#durableInodeByPath.delete(path)
     }
@@ -168,7 +168,7 @@ export class MemoryDisk implements Disk {
       call: fault.call,
       code: fault.code,
       path: fault.path ?? '',
-      skip: fault.skip ?? 0,
+      callsToSkip: fault.skip ?? 0,
     })
   }
 
@@ -179,7 +179,7 @@ export class MemoryDisk implements Disk {
   hang(call: DiskCall, options: { path?: string; skip?: number; count?: number } = {}): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
     const { path = '', skip = 0, count = Number.POSITIVE_INFINITY } = options
-    const scheduledHang = { call, path, released: promise, skip, count }
+    const scheduledHang = { call, path, released: promise, callsToSkip: skip, callsToHang: count }
     this.#hangs.push(scheduledHang)
     const release = () => {
       this.#hangs = this.#hangs.filter((other) => other !== scheduledHang)
@@ -207,7 +207,7 @@ export class MemoryDisk implements Disk {
   loseFile(path: string): void {
     this.#inodeByPath.delete(path)
     this.#durableInodeByPath.delete(path)
-    this.#unsyncedNameChanges.push([{ path, inode: undefined }])
+    this.#unsyncedEntryChanges.push([{ path, inode: undefined }])
   }
 
   /** Returns a copy of all files, like a snapshot of the frozen file system. */
@@ -219,7 +219,7 @@ export class MemoryDisk implements Disk {
   putBack(image: DiskImage): void {
     this.#inodeByPath = copyOf(image)
     this.#durableInodeByPath = new Map(this.#inodeByPath)
-    this.#unsyncedNameChanges = []
+    this.#unsyncedEntryChanges = []
   }
 
   hasFile(path: string): boolean {
@@ -284,7 +284,7 @@ export class MemoryDisk implements Disk {
     return this.#call('makeDirectory', directory, () => {
       if (this.#inodeByPath.get(directory)?.type === 'directory') return
       if (this.#inodeByPath.has(directory)) throw diskError('EEXIST', 'makeDirectory', directory)
-      this.#changeNames('makeDirectory', [{ path: directory, inode: { type: 'directory' } }])
+      this.#changeEntries('makeDirectory', [{ path: directory, inode: { type: 'directory' } }])
     })
   }
 
@@ -294,7 +294,7 @@ export class MemoryDisk implements Disk {
       if (how.access === 'create') {
         if (existingInode !== undefined) throw diskError('EEXIST', 'open', path)
         const inode = new MemoryFile()
-        this.#changeNames('open', [{ path, inode }])
+        this.#changeEntries('open', [{ path, inode }])
         return this.#createFileHandle(path, inode, how)
       }
       if (existingInode === undefined) throw diskError('ENOENT', 'open', path)
@@ -310,7 +310,7 @@ export class MemoryDisk implements Disk {
       if (inode.type === 'directory' && this.#inodeByPath.has(to)) throw diskError('ENOTEMPTY', 'rename', to)
       // Everything in a directory moves with it.
       const childPaths = inode.type === 'directory' ? this.#pathsBelow(from) : []
-      this.#changeNames('rename', [
+      this.#changeEntries('rename', [
         { path: from, inode: undefined },
         { path: to, inode },
         ...childPaths.map((path) => ({ path, inode: undefined })),
@@ -326,21 +326,21 @@ export class MemoryDisk implements Disk {
     return this.#call('link', from, () => {
       const inode = this.#fileAt(from)
       if (this.#inodeByPath.has(to)) throw diskError('EEXIST', 'link', to)
-      this.#changeNames('link', [{ path: to, inode }])
+      this.#changeEntries('link', [{ path: to, inode }])
     })
   }
 
   remove(path: string): Promise<void> {
     return this.#call('remove', path, () => {
       this.#fileAt(path)
-      this.#changeNames('remove', [{ path, inode: undefined }])
+      this.#changeEntries('remove', [{ path, inode: undefined }])
     })
   }
 
   removeDirectory(directory: string): Promise<void> {
     return this.#call('remove', directory, () => {
       for (const path of [...this.#pathsBelow(directory), directory].sort().reverse()) {
-        if (this.#inodeByPath.has(path)) this.#changeNames('remove', [{ path, inode: undefined }])
+        if (this.#inodeByPath.has(path)) this.#changeEntries('remove', [{ path, inode: undefined }])
       }
     })
   }
@@ -363,13 +363,13 @@ export class MemoryDisk implements Disk {
     return this.#call('syncDirectory', directory, () => {
       this.#expectDirectory(directory, 'syncDirectory')
       if (!this.#syncs) return
-      const pendingChanges = this.#unsyncedNameChanges
+      const pendingChanges = this.#unsyncedEntryChanges
       // Syncing a directory makes those changes durable that add or remove a name in the directory. Only the
       // first two paths of a change matter here: they are a rename's source and target. Any further paths are
       // the contents of a renamed directory, and become durable with the rename.
-      const becomesDurable = (change: NameChange) =>
+      const becomesDurable = (change: DirectoryEntryChange) =>
         change.slice(0, 2).some(({ path }) => dirname(path) === directory)
-      this.#unsyncedNameChanges = pendingChanges.filter((change, index) => {
+      this.#unsyncedEntryChanges = pendingChanges.filter((change, index) => {
         if (!becomesDurable(change)) {
           // This change stays pending, unless it lies inside a directory that was renamed later. If that
           // rename becomes durable now, it already includes this change.
@@ -377,17 +377,17 @@ export class MemoryDisk implements Disk {
             .slice(index + 1)
             .some((later) => becomesDurable(later) && renamesAncestorOf(later, change))
         }
-        applyNameChange(this.#durableInodeByPath, change)
+        applyEntryChange(this.#durableInodeByPath, change)
         return false
       })
     })
   }
 
   #createFileHandle(path: string, inode: MemoryFile, how: FileAccess): DiskFile {
-    const generation = this.#generation
+    const restartCountAtOpen = this.#restartCount
     let isOpen = true
     const call = <T>(name: DiskCall, run: () => T, tearWrite?: () => void): Promise<T> => {
-      if (generation !== this.#generation) return new Promise(() => {})
+      if (restartCountAtOpen !== this.#restartCount) return new Promise(() => {})
       if (!isOpen) return Promise.reject(diskError('EBADF', name, path))
       return this.#call(name, path, run, tearWrite)
     }
@@ -430,7 +430,7 @@ export class MemoryDisk implements Disk {
    * of the process.
    */
   async #call<T>(call: DiskCall, path: string, run: () => T, tearWrite = () => {}): Promise<T> {
-    const generation = this.#generation
+    const restartCountAtCall = this.#restartCount
     if (diskChangingCalls.has(call)) this.changingCallCount += 1
     if (this.#isStopped) return new Promise<never>(() => {})
     if (diskChangingCalls.has(call) && this.changingCallCount >= this.#stopAtCall) {
@@ -439,12 +439,12 @@ export class MemoryDisk implements Disk {
       this.#onStop()
       return new Promise<never>(() => {})
     }
-    if (this.#pause !== undefined) this.#tornWriteCallbacks.add(tearWrite)
+    if (this.#simulateLatency !== undefined) this.#tornWriteCallbacks.add(tearWrite)
     await this.#waitIfHanging(call, path)
-    if (this.#pause !== undefined) await this.#pause(call, path)
+    if (this.#simulateLatency !== undefined) await this.#simulateLatency(call, path)
     else for (let microtasks = Math.floor(this.#random() * 3); microtasks > 0; microtasks--) await undefined
     this.#tornWriteCallbacks.delete(tearWrite)
-    if (this.#isStopped || generation !== this.#generation) return new Promise<never>(() => {})
+    if (this.#isStopped || restartCountAtCall !== this.#restartCount) return new Promise<never>(() => {})
     // Inject a scheduled failure, unless the call is a sync. `#failSync` injects the failures of syncs,
     // because they must also hit the sync that is part of a durable write.
     const failureCode = call === 'sync' ? undefined : this.#takeFailureCode(call, path)
@@ -454,19 +454,23 @@ export class MemoryDisk implements Disk {
     }
     const result = run()
     await undefined
-    if (this.#isStopped || generation !== this.#generation) return new Promise<never>(() => {})
+    if (this.#isStopped || restartCountAtCall !== this.#restartCount) return new Promise<never>(() => {})
     return result
   }
 
   #waitIfHanging(call: DiskCall, path: string): Promise<void> | undefined {
     for (const scheduledHang of this.#hangs) {
-      if (scheduledHang.call !== call || scheduledHang.count === 0 || !path.includes(scheduledHang.path))
+      if (
+        scheduledHang.call !== call ||
+        scheduledHang.callsToHang === 0 ||
+        !path.includes(scheduledHang.path)
+      )
         continue
-      if (scheduledHang.skip === 0) {
-        scheduledHang.count -= 1
+      if (scheduledHang.callsToSkip === 0) {
+        scheduledHang.callsToHang -= 1
         return scheduledHang.released
       }
-      scheduledHang.skip -= 1
+      scheduledHang.callsToSkip -= 1
     }
     return undefined
   }
@@ -474,8 +478,8 @@ export class MemoryDisk implements Disk {
   #takeFailureCode(call: DiskCall, path: string): string | undefined {
     for (const fault of this.#scheduledFailures) {
       if (fault.call !== call || !path.includes(fault.path)) continue
-      if (fault.skip > 0) {
-        fault.skip -= 1
+      if (fault.callsToSkip > 0) {
+        fault.callsToSkip -= 1
         continue
       }
       this.#scheduledFailures = this.#scheduledFailures.filter((other) => other !== fault)
@@ -534,7 +538,7 @@ export class MemoryDisk implements Disk {
   }
 
   #restart(): void {
-    this.#generation += 1
+    this.#restartCount += 1
     for (const tearWrite of this.#tornWriteCallbacks) if (this.#random() < 0.5) tearWrite()
     this.#tornWriteCallbacks.clear()
     this.#isStopped = false
@@ -544,10 +548,10 @@ export class MemoryDisk implements Disk {
     this.#misdirectedWrite = undefined
   }
 
-  #changeNames(call: DiskCall, change: NameChange): void {
+  #changeEntries(call: DiskCall, change: DirectoryEntryChange): void {
     for (const { path } of change.slice(0, 2)) this.#expectDirectory(dirname(path), call)
-    applyNameChange(this.#inodeByPath, change)
-    this.#unsyncedNameChanges.push(change)
+    applyEntryChange(this.#inodeByPath, change)
+    this.#unsyncedEntryChanges.push(change)
   }
 
   #expectDirectory(path: string, call: DiskCall): void {
@@ -578,7 +582,7 @@ function copyOf(inodeByPath: DiskImage): Map<string, Inode> {
   return new Map([...inodeByPath].map(([path, inode]) => [path, copyByInode.get(inode) ?? inode]))
 }
 
-function applyNameChange(inodeByPath: Map<string, Inode>, change: NameChange): void {
+function applyEntryChange(inodeByPath: Map<string, Inode>, change: DirectoryEntryChange): void {
   for (const { path, inode } of change) {
     if (inode === undefined) inodeByPath.delete(path)
     else inodeByPath.set(path, inode)
@@ -588,7 +592,7 @@ function applyNameChange(inodeByPath: Map<string, Inode>, change: NameChange): v
 /**
  * Whether the first argument is the rename of a directory, and `change` affects a path inside that directory.
  */
-function renamesAncestorOf([from, to]: NameChange, change: NameChange): boolean {
+function renamesAncestorOf([from, to]: DirectoryEntryChange, change: DirectoryEntryChange): boolean {
   if (from === undefined || from.inode !== undefined || to?.inode?.type !== 'directory') return false
   return change.some(({ path }) => path.startsWith(`${from.path}/`))
 }

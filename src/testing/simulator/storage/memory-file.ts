@@ -5,7 +5,7 @@ const sectorBytes = 512
 
 export class MemoryFile {
   readonly type = 'file'
-  #cache = new GrowableBytes()
+  #pageCache = new GrowableBytes()
   #durableBytes = new GrowableBytes()
   /** The sectors that the next sync will make durable. */
   readonly #dirtySectors = new Set<number>()
@@ -17,21 +17,21 @@ export class MemoryFile {
   #lastDurableOffset = 0
 
   get length(): number {
-    return this.#cache.length
+    return this.#pageCache.length
   }
 
   /** The whole contents, as a read would return them. */
   get contents(): Uint8Array {
-    return this.#cache.view
+    return this.#pageCache.view
   }
 
   /** Writes to the cache. A write beyond the end of the file fills the gap with zeros. */
   write(position: number, bytes: Uint8Array): void {
     if (bytes.length === 0) return
-    const start = Math.min(position, this.#cache.length)
+    const start = Math.min(position, this.#pageCache.length)
     const end = position + bytes.length
-    this.#cache.extend(end)
-    this.#cache.view.set(bytes, position)
+    this.#pageCache.extend(end)
+    this.#pageCache.view.set(bytes, position)
     for (const sector of sectorsOf(start, end)) {
       this.#dirtySectors.add(sector)
       this.#failedSyncSectors.delete(sector)
@@ -45,7 +45,7 @@ export class MemoryFile {
   /** Syncs only the sectors of this range, as a durable write does. */
   syncRange(position: number, length: number): void {
     this.#persist(sectorsOf(position, position + length))
-    if (!isAllZeros(this.#cache.view.subarray(position, position + length)))
+    if (!isAllZeros(this.#pageCache.view.subarray(position, position + length)))
       this.#lastDurableOffset = position
   }
 
@@ -71,9 +71,9 @@ export class MemoryFile {
     for (const sector of this.#failedSyncSectors) {
       if (!shouldEvict()) continue
       const start = sector * sectorBytes
-      const end = Math.min(start + sectorBytes, this.#cache.length)
-      this.#cache.view.fill(0, start, end)
-      this.#cache.view.set(this.#durableBytes.view.subarray(start, end), start)
+      const end = Math.min(start + sectorBytes, this.#pageCache.length)
+      this.#pageCache.view.fill(0, start, end)
+      this.#pageCache.view.set(this.#durableBytes.view.subarray(start, end), start)
       this.#failedSyncSectors.delete(sector)
     }
   }
@@ -85,9 +85,9 @@ export class MemoryFile {
   losePower(survivesPowerLoss: () => boolean): void {
     this.#persist([...this.#dirtySectors].sort((a, b) => a - b).filter(survivesPowerLoss))
     // The file's length can become durable without its data. The unwritten part then reads as zeros.
-    if (this.#cache.length > this.#durableBytes.length && survivesPowerLoss())
-      this.#durableBytes.extend(this.#cache.length)
-    this.#cache = this.#durableBytes.copy()
+    if (this.#pageCache.length > this.#durableBytes.length && survivesPowerLoss())
+      this.#durableBytes.extend(this.#pageCache.length)
+    this.#pageCache = this.#durableBytes.copy()
     this.#dirtySectors.clear()
     this.#failedSyncSectors.clear()
   }
@@ -95,8 +95,8 @@ export class MemoryFile {
   /** Returns a copy of the file in which all current contents are durable. */
   copy(): MemoryFile {
     const copy = new MemoryFile()
-    copy.#cache = this.#cache.copy()
-    copy.#durableBytes = this.#cache.copy()
+    copy.#pageCache = this.#pageCache.copy()
+    copy.#durableBytes = this.#pageCache.copy()
     copy.#lastDurableOffset = this.#lastDurableOffset
     return copy
   }
@@ -104,7 +104,7 @@ export class MemoryFile {
   /** Flips one bit, on the disk and in the cache. */
   flip(bit: number): void {
     const byteOffset = bit >>> 3
-    for (const { view } of [this.#cache, this.#durableBytes]) {
+    for (const { view } of [this.#pageCache, this.#durableBytes]) {
       if (byteOffset < view.length) view[byteOffset] = (view[byteOffset] ?? 0) ^ (1 << (bit & 7))
     }
   }
@@ -113,9 +113,9 @@ export class MemoryFile {
     for (const sector of sectors) {
       if (!this.#dirtySectors.delete(sector)) continue
       const start = sector * sectorBytes
-      const end = Math.min(start + sectorBytes, this.#cache.length)
+      const end = Math.min(start + sectorBytes, this.#pageCache.length)
       this.#durableBytes.extend(end)
-      this.#durableBytes.view.set(this.#cache.view.subarray(start, end), start)
+      this.#durableBytes.view.set(this.#pageCache.view.subarray(start, end), start)
     }
   }
 }

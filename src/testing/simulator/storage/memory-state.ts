@@ -109,7 +109,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   #isWriting = false
   readonly #options: MemoryStateOptions
   /** The rows that result from all old batches, which are no longer kept in `#batches`. */
-  readonly #rows: Map<string, Operation>
+  readonly #rowsOfOldBatches: Map<string, Operation>
   #batches: Batch[] = []
   #batchesUntilFailure = Number.POSITIVE_INFINITY
   #failureCode: WriteFault = 'EIO'
@@ -121,7 +121,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   constructor(options: MemoryStateOptions = {}, rows: ReadonlyMap<string, Operation> = new Map()) {
     super({ keyEncoding: 'view', valueEncoding: 'view' })
     this.#options = options
-    this.#rows = new Map(rows)
+    this.#rowsOfOldBatches = new Map(rows)
   }
 
   /**
@@ -237,9 +237,9 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   async #survivingState(shouldKeep: (batch: Batch, index: number) => boolean): Promise<MemoryState> {
-    const survivingState = new MemoryState(this.#options, this.#rows)
+    const survivingState = new MemoryState(this.#options, this.#rowsOfOldBatches)
     await survivingState.open()
-    await memoryLevelMethods._batch.call(survivingState, [...this.#rows.values()], {})
+    await memoryLevelMethods._batch.call(survivingState, [...this.#rowsOfOldBatches.values()], {})
     for (const { operations } of this.#batches.filter(shouldKeep)) {
       await memoryLevelMethods._batch.call(survivingState, operations, {})
       survivingState.#batches.push({ operations, isDurable: true, writeOutcome: 'taken' })
@@ -262,8 +262,8 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     for (const { operations } of this.#batches.slice(0, mergeCount)) {
       for (const operation of operations) {
         const rowKey = Buffer.from(operation.key).toString('latin1')
-        if (operation.type === 'put') this.#rows.set(rowKey, operation)
-        else this.#rows.delete(rowKey)
+        if (operation.type === 'put') this.#rowsOfOldBatches.set(rowKey, operation)
+        else this.#rowsOfOldBatches.delete(rowKey)
       }
     }
     this.#batches = this.#batches.slice(mergeCount)

@@ -110,7 +110,7 @@ export class ModelOracle {
       result: { type: 'deleted', ...(revision === undefined ? {} : { version: revision }) },
       invokedAt: invoked,
       returnedAt: this.#historyTime(),
-      note: 'the log',
+      originText: 'the log',
     })
   }
 

@@ -3,7 +3,7 @@
 
 import type { Entry } from '../../../../src/raft/types.ts'
 import { decodeEntryData, EntryReader } from '../../../../src/store/commands/entry-data.ts'
-import { narrowBounds } from '../../../../src/testing/simulator/machine.ts'
+import { smallQueueBounds } from '../../../../src/testing/simulator/machine.ts'
 import type { LogTimeCheck } from './log-time.ts'
 import type { Core, Observed, Watched } from './observed.ts'
 import { whyNotAppendable } from './unapplied-log.ts'
@@ -39,7 +39,7 @@ export class Proposals {
       )
       this.#checkCommands(machine, core, entry, Math.max(...logTimes))
     }
-    const wrong = whyNotAppendable(entry, unapplied, { max: narrowBounds.unappliedBytes })
+    const wrong = whyNotAppendable(entry, unapplied, { max: smallQueueBounds.unappliedBytes })
     this.#observed.must(
       wrong === undefined,
       'a leader logs no copies, and no more than can be applied soon (rule 25)',

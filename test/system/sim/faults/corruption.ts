@@ -68,7 +68,7 @@ export async function loseBatch(cluster: Cluster, random: Random): Promise<strin
   const machine = victim(cluster, random)
   const live = machine?.liveState
   if (machine === undefined || live === undefined) return undefined
-  const { directory, state } = live
+  const { directoryIdentity: directory, state } = live
   if (state.trackedBatchCount < 2) return undefined
   const lost = random.below(state.trackedBatchCount - 1)
   cluster.noteDataFault(machine, 'state')
@@ -86,7 +86,7 @@ export async function ageRow(cluster: Cluster, random: Random): Promise<string |
   const machine = victim(cluster, random)
   const live = machine?.liveState
   if (machine === undefined || live === undefined) return undefined
-  const { directory, state } = live
+  const { directoryIdentity: directory, state } = live
   const keys = (await state.rows()).flatMap(([key]) => (key[0] === localTable ? [] : [key]))
   const records = keys.filter((key) => tableOf(key) === 'records')
   // Prefers the records of keys, because clients can notice when those are wrong.

@@ -104,7 +104,12 @@ export class DataFaultTracker {
   add(machine: Machine, kind: DataFaultKind, evidence?: Evidence): void {
     const isReplaced = kind === 'emptied' || kind === 'older copy'
     const earlier = isReplaced ? [] : (this.#open.get(machine) ?? [])
-    const dataFault = { kind, starts: machine.startCount, directory: machine.liveState?.directory, evidence }
+    const dataFault = {
+      kind,
+      starts: machine.startCount,
+      directory: machine.liveState?.directoryIdentity,
+      evidence,
+    }
     this.#open.set(machine, [...earlier, dataFault])
     machine.hadDataFault = true
     if (isReplaced || kind === 'lost log') this.#observer.exempt(machine)
@@ -208,7 +213,7 @@ export function hasWrongState({ node }: Machine): boolean {
  */
 function isRepaired(machine: Machine, { kind, starts, directory }: DataFault): boolean {
   const isLater = machine.startCount > starts
-  const isReplaced = machine.liveState?.directory !== directory
+  const isReplaced = machine.liveState?.directoryIdentity !== directory
   if (kind === 'wrong state') return (isLater || isReplaced) && !hasWrongState(machine)
   return kind === 'state' ? isReplaced || (isLater && machine.hasVerifiedState) : isLater
 }

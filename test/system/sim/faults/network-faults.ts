@@ -30,10 +30,10 @@ export function stall({ network, world }: Cluster, random: Random): string {
  */
 export function emulateOlderLeaders(cluster: Cluster): string | undefined {
   const { network, world } = cluster
-  if (network.conditions.isOutdated === true) return undefined
-  network.change({ isOutdated: true })
+  if (network.conditions.emulatesOlderLeaders === true) return undefined
+  network.change({ emulatesOlderLeaders: true })
   const look = () => {
-    if (cluster.isHealed) network.change({ isOutdated: false })
+    if (cluster.isHealed) network.change({ emulatesOlderLeaders: false })
     else world.after(100, look)
   }
   look()

@@ -44,7 +44,7 @@ function play(scenario: (fixture: Fixture) => Promise<void>): Promise<void> {
         })
       const { observer } = cluster
       const done = () => isOver || observer.violation !== undefined
-      world.run({ until: 200_000, done, afterEvent: () => observer.checkAll() })
+      world.run({ deadline: 200_000, done, afterEvent: () => observer.checkAll() })
       if (!isOver) reject(new Error(JSON.stringify(observer.violation ?? 'The scene does not end')))
     })
   })

@@ -8,7 +8,12 @@ import { Authorizer } from '../../../../src/service/authorizer.ts'
 import { Scripts } from '../../../../src/service/scripts/scripts.ts'
 import { TokenLoad } from '../../../../src/service/token-load.ts'
 import type { History } from '../../../../src/testing/linearizability/history.ts'
-import type { KeyResult, Operation, Result, Step } from '../../../../src/testing/linearizability/key-value.ts'
+import type {
+  KeyResult,
+  Operation,
+  Result,
+  TransactionStep,
+} from '../../../../src/testing/linearizability/key-value.ts'
 import type { Process } from '../../../../src/testing/simulator/process.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import {
@@ -92,7 +97,7 @@ export class ScriptClients {
     }
   }
 
-  async #run(scripts: Scripts, steps: readonly Step[]): Promise<readonly unknown[]> {
+  async #run(scripts: Scripts, steps: readonly TransactionStep[]): Promise<readonly unknown[]> {
     const deadline = this.#cluster.world.now + 1500
     const caller = {
       tokenHash: token,
@@ -144,7 +149,7 @@ export class ScriptClients {
   }
 }
 
-function draw(random: Random, value: string): readonly Step[] {
+function draw(random: Random, value: string): readonly TransactionStep[] {
   if (random.happens(0.5)) return [{ type: 'increment', key: counter, by: 1 }]
   const types = random.pick([
     ['get', 'get'],
@@ -160,12 +165,12 @@ function draw(random: Random, value: string): readonly Step[] {
   })
 }
 
-function instructionOf(step: Step): Instruction {
+function instructionOf(step: TransactionStep): Instruction {
   if (step.type === 'touch') throw new Error('No program touches a key')
   return step.type === 'set' ? ['set', step.key, step.value] : [step.type, step.key]
 }
 
-function resultOf({ type }: Step, reply: unknown): KeyResult {
+function resultOf({ type }: TransactionStep, reply: unknown): KeyResult {
   if (type === 'increment') return { type: 'counted', value: Number(reply) }
   if (type === 'delete') return { type: 'deleted', existed: reply === true }
   if (type === 'set') return { type: 'written' }

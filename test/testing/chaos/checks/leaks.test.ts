@@ -17,9 +17,9 @@ function holdings({
     'trivet_queue_size{queue="connections",unit="requests",peer=""} 3',
   ]
   return {
-    checkpoints,
-    descriptors: ['socket:[1]', 'pipe:[2]', '/n1/log/1', ...more],
-    metrics: metrics.join('\n'),
+    checkpointDirectories: checkpoints,
+    descriptorTargets: ['socket:[1]', 'pipe:[2]', '/n1/log/1', ...more],
+    metricsText: metrics.join('\n'),
   }
 }
 

@@ -71,7 +71,7 @@ describe('the result check of a chaos run', () => {
     ])
     const [violation] = findViolations({ ...noFindings, events })
     expect(violation).toMatchObject({ type: 'not-linearizable' })
-    expect(violation?.calls).toContain(2)
+    expect(violation?.callNumbers).toContain(2)
   })
 
   it('reports an acknowledged write that the replicas lost or rolled back', () => {

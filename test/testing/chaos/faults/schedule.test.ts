@@ -52,7 +52,7 @@ describe('the fault schedule of a chaos run', () => {
 })
 
 describe('the selection of faults', () => {
-  const bare = { diskHookUnavailableReason: 'they need Linux', hasProcfs: false, hasCommand: true }
+  const bare = { diskHookUnavailableReason: 'they need Linux', hasProcfs: false, hasUserCommand: true }
 
   it('the fault selection names the faults that this machine cannot inject', () => {
     expect(selectFaults('all', bare).skipped.map(({ faults }) => faults)).toEqual([
@@ -61,7 +61,8 @@ describe('the selection of faults', () => {
       ['members'],
     ])
     expect(
-      selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasCommand: false }).names,
+      selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasUserCommand: false })
+        .names,
     ).toEqual(names)
   })
 

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { findViolations, noFindings, type StepRecord } from '../../../../src/testing/chaos/checks/verdict.ts'
-import { chart, roundUpToAxisValue } from '../../../../src/testing/chaos/report/chart.ts'
+import { drawChart, roundUpToAxisValue } from '../../../../src/testing/chaos/report/chart.ts'
 import { reportPage } from '../../../../src/testing/chaos/report/page.ts'
 import { seriesOf } from '../../../../src/testing/chaos/report/series.ts'
 import type { ChaosOutcome } from '../../../../src/testing/chaos/run.ts'
@@ -53,13 +53,13 @@ function outcome(): ChaosOutcome {
     durationMs: now,
     events,
     steps,
-    roles: [
+    roleChanges: [
       { time: 0, node: 'n1', role: 'leader', term: 2 },
       { time: 2000, node: 'n1', role: 'down' },
       { time: 0, node: 'n2', role: 'follower', term: 2 },
     ],
     violations: findViolations({ ...noFindings, events }),
-    streams: noFindings.streams,
+    listingsAndWatches: noFindings.listingsAndWatches,
     abandonedRequestCount: 0,
     repairs: [],
     peakMemoryBytes: new Map([['n1', 300 * 1024 ** 2]]),
@@ -76,7 +76,7 @@ describe('the report', () => {
   })
 
   it("the chaos report's chart is well-formed SVG, without NaN or undefined coordinates", () => {
-    const { svg } = chart(outcome(), seriesOf(outcome().events, outcome().durationMs))
+    const { svg } = drawChart(outcome(), seriesOf(outcome().events, outcome().durationMs))
     const open: string[] = []
     for (const [, slash, name, closed] of svg.matchAll(/<(\/?)([a-z]+)[^>]*?(\/?)>/g)) {
       if (closed === '/' || name === undefined) continue
@@ -90,7 +90,7 @@ describe('the report', () => {
   })
 
   it('the chart draws a fault from its start to its end, on the same time axis as the load', () => {
-    const { svg, frame } = chart(outcome(), seriesOf(outcome().events, outcome().durationMs))
+    const { svg, frame } = drawChart(outcome(), seriesOf(outcome().events, outcome().durationMs))
     const at = (time: number) =>
       frame.left + (time / frame.durationMs) * (frame.width - frame.left - frame.right)
     const [, x = '', wide = ''] = /class="held" x="([^"]+)" y="[^"]+" width="([^"]+)"/.exec(svg) ?? []
