@@ -46,8 +46,8 @@ export function useUnsavedEdit(isUnsaved: boolean, discard: () => void): void {
 }
 
 /**
- * The hook for the dialog that asks whether to discard an edit. `proceed` is defined while an action waits
- * for the answer.
+ * The hook for the dialog that asks whether to discard an edit. `discardAndProceed` is defined while an
+ * action waits for the answer.
  */
 export function useDiscardPrompt(): {
   readonly discardAndProceed: (() => void) | undefined

@@ -25,8 +25,8 @@ export class ResumeJournal {
   #isWritable = true
 
   /**
-   * `identity` contains everything that must be unchanged for a saved position to stay valid, such as the
-   * cluster and the file's size.
+   * `importIdentity` contains everything that must be unchanged for a saved position to stay valid, such as
+   * the cluster and the file's size.
    */
   constructor(file: string, importIdentity: unknown, warn: (message: string) => void) {
     this.#path = `${file}.import`

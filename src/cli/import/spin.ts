@@ -26,7 +26,7 @@ function usesWal(firstBytes: Buffer): boolean {
 }
 
 /**
- * Yields the rows of a Spin database. `chunks` is the whole content of the input, and `head` is its
+ * Yields the rows of a Spin database. `chunks` is the whole content of the input, and `firstBytes` is its
  * beginning.
  */
 export async function* spinRows(

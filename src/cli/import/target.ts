@@ -36,9 +36,9 @@ export type TargetOptions = {
 }
 
 /**
- * The data for predicting whether an import will exceed a store's quota. `usage` is the store's usage before
- * the import, and `growth` is what the rows so far add. The value sizes of those rows are kept by key,
- * because a later row may replace the same key.
+ * The data for predicting whether an import will exceed a store's quota. `usageBeforeImport` is the store's
+ * usage before the import, and `growthSoFar` is what the rows so far add. The value sizes of those rows are
+ * kept by key, because a later row may replace the same key.
  */
 type QuotaForecast = {
   readonly usageBeforeImport: QuotaUsage

@@ -163,8 +163,8 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
       return exitStatus
     }
     // From here on, a change of the keys causes another restart. Changes that arrived while the command was
-    // stopping are already in `values`, so one restart covers them all. Do not add an `await` before the next
-    // start, because a change during that wait would cause a needless restart.
+    // stopping are already in `valueByName`, so one restart covers them all. Do not add an `await` before the
+    // next start, because a change during that wait would cause a needless restart.
     restartController = new AbortController()
   }
 }

@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 
 /**
- * Advice for the operator: `port` if the port is not available, and `host` if the address does not belong to
- * this machine.
+ * Advice for the operator: `portHint` if the port is not available, and `hostHint` if the address does not
+ * belong to this machine.
  */
 export type ListenErrorHints = { readonly portHint: string; readonly hostHint: string }
 

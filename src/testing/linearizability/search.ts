@@ -15,7 +15,10 @@ import { type Call, illegal, type Model } from './model.ts'
 
 export type SearchResult =
   | { readonly type: 'order' }
-  /** No legal order exists. The calls that started at or before the time `until` are enough to prove that. */
+  /**
+   * No legal order exists. The calls that started at or before `lastRelevantStartTime` are enough to prove
+   * that.
+   */
   | { readonly type: 'none'; readonly lastRelevantStartTime: number }
   | { readonly type: 'undecided' }
 

@@ -108,7 +108,7 @@ export class World {
 
   /**
    * Runs events until `done` returns true, and calls `afterEvent` after each event. Returns false if the
-   * virtual time reaches `until` first.
+   * virtual time reaches `deadline` first.
    *
    * Do not call this method from a promise callback. It must run the pending promise callbacks after each
    * event, and Node cannot do that from inside one.
@@ -163,7 +163,7 @@ class EventQueue {
     heap[heapIndex] = event
   }
 
-  /** Removes and returns the earliest event, if its time is at most `until`. */
+  /** Removes and returns the earliest event, if its time is at most `deadline`. */
   pop(deadline: number): ScheduledEvent | undefined {
     const heap = this.#heap
     const earliestEvent = heap[0]

@@ -18,7 +18,7 @@ type GroupQuery = {
 
 const maxChangesPerGroup = 100
 
-/** Reads at most `query.count` groups of changes, the newest first. */
+/** Reads at most `maxGroups` groups of changes, the newest first. */
 export async function readChangeGroups(
   store: Store,
   { maxGroups, ...query }: GroupQuery,

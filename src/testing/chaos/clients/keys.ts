@@ -24,8 +24,8 @@ export const orderedStoreName = 'chaos-order'
 export const counterKeys = ['hits', 'visits']
 
 /**
- * Returns the eight keys of one generation, a phase of the run in which all clients compete for the same
- * keys. The workload regularly moves on to the next generation.
+ * Returns the eight keys of one key set. At any time, all clients compete for the keys of the same set. The
+ * workload regularly moves on to the next set.
  */
 export function keySetAt(keySetIndex: number): readonly string[] {
   return Array.from({ length: 8 }, (_, index) => `g${keySetIndex}-${index}`)

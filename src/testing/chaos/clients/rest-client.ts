@@ -48,8 +48,8 @@ export const noEffectCodes: ReadonlySet<string> = new Set([
 export type KeyCall = Extract<Operation, { type: 'get' | 'set' | 'delete' | 'increment' }>
 
 /**
- * `key` is the Idempotency-Key header of a write. `maxStale` is how old the result of a read may be, in
- * milliseconds.
+ * `idempotencyKey` is the Idempotency-Key header of a write. `maxStale` is how old the result of a read may
+ * be, in milliseconds.
  */
 type RestOptions = { readonly idempotencyKey?: string; readonly maxStale?: number | undefined }
 

@@ -18,7 +18,7 @@ import { chooseValueSize, valueName } from './values.ts'
 export type UnexpectedResponse = { readonly time: number; readonly client: string; readonly text: string }
 
 /**
- * After this many calls, the clients switch to a fresh set of keys, called a generation. Otherwise calls with
+ * After this many calls, the clients switch to a fresh set of keys. Otherwise calls with
  * an unknown outcome would pile up on the same keys, and make the linearizability check slow.
  */
 const callsPerKeySet = 1200
@@ -309,16 +309,16 @@ function valueGeneratorOf(client: string, random: Random): ValueGenerator {
 }
 
 /**
- * Picks the keys of a multi-key read. An atomic read uses only keys of the current generation, the set of
- * keys that the clients use now. The linearizability checker searches all keys that calls connect as one
- * group, so an atomic read of another key would make its search much larger.
+ * Picks the keys of a multi-key read. An atomic read uses only keys of the current key set. The
+ * linearizability checker searches all keys that calls connect as one group, so an atomic read of another key
+ * would make its search much larger.
  */
 function chooseReadKeys(random: Random, keySetIndex: number, isAtomic: boolean): readonly string[] {
   const keys = shuffled(keySetAt(keySetIndex), random).slice(0, 2 + random.below(4))
   return isAtomic ? keys : shuffled([...keys, random.pick(largeKeys)], random)
 }
 
-/** Picks a random transaction on two or three keys of the current set of keys (generation). */
+/** Picks a random transaction on two or three keys of the current set of keys. */
 function chooseTransaction(
   random: Random,
   {

@@ -249,7 +249,8 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /**
-   * Merges old durable batches into `#rows`, so that only about `trackedBatchCount` batches are kept apart.
+   * Merges old durable batches into `#rowsOfOldBatches`, so that only about `trackedBatchCount` batches are
+   * kept apart.
    */
   #mergeOldBatches(): void {
     const { trackedBatchCount = Number.POSITIVE_INFINITY } = this.#options
