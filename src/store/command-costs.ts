@@ -34,18 +34,18 @@ import { isPointer, pointedRowSize } from './values/value-pointer.ts'
  */
 export const admissionWorkLimit = 1000
 
-export type Cost = {
+export type CommandCost = {
   /** The estimated work of apply, as an integer. Counting stops soon after `admissionWorkLimit`. */
   readonly work: number
   /**
    * The key ranges that the command deletes, if they have at least `admittedRows` rows. Otherwise the list is
    * empty. Members read such large ranges into a cache before the command is proposed.
    */
-  readonly largeRanges: readonly RowNameRange[]
+  readonly largeDeletedRanges: readonly RowNameRange[]
 }
 
 /** The cost that is assumed for a command that cannot be measured. */
-export const unknownCost: Cost = { work: admissionWorkLimit, largeRanges: [] }
+export const unknownCost: CommandCost = { work: admissionWorkLimit, largeDeletedRanges: [] }
 
 type CommandCostsOptions = {
   readonly database: StateLevel
@@ -136,7 +136,7 @@ export class CommandCosts {
    * Estimates a command's cost by reading a bounded number of rows. Rejects if a read fails, but returns
    * `unknownCost` if the state machine is closed or has failed.
    */
-  async measure(command: Command): Promise<Cost> {
+  async measure(command: Command): Promise<CommandCost> {
     const { guard } = this.#options
     try {
       return await guard.readIfUsable(() => this.#measure(command))
@@ -160,8 +160,9 @@ export class CommandCosts {
     return this.#options.readAhead.read(ranges)
   }
 
-  async #measure(command: Command): Promise<Cost> {
-    if (command.type === 'purgeHistory') return { work: await this.#workOfPurge(command), largeRanges: [] }
+  async #measure(command: Command): Promise<CommandCost> {
+    if (command.type === 'purgeHistory')
+      return { work: await this.#workOfPurge(command), largeDeletedRanges: [] }
     const { appliedState } = this.#options
     const { admittedRows } = appliedState.thresholds
     const ranges = rangesOf(command, appliedState)
@@ -186,7 +187,7 @@ export class CommandCosts {
     const valueWork = await this.#workOfValues(this.#valuesReadBy(command))
     return {
       work: rangeWork + valueWork + this.#workOnInMemoryTables(command),
-      largeRanges: isComplete ? [] : this.rangesOf(command),
+      largeDeletedRanges: isComplete ? [] : this.rangesOf(command),
     }
   }
 
@@ -232,7 +233,7 @@ export class CommandCosts {
     if (command.type === 'revokeToken') return false
     if (hasMoreSteps(tokens.mergeRows(command.name, 1), maxTokenVisitsOfCheapCommand)) return true
     const mayRestrictMintedTokens = command.type === 'updateToken' || command.ttl !== undefined
-    return mayRestrictMintedTokens && tokens.hasMinted(command.name)
+    return mayRestrictMintedTokens && tokens.hasMintedTokens(command.name)
   }
 
   /**

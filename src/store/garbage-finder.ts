@@ -16,7 +16,7 @@ type GarbageFinderOptions = RowSource & {
   readonly guard: StateGuard
   readonly clock: Clock
   /** Returns the fraction of the overlay's limit that is in use. */
-  readonly overlayUsage: () => number
+  readonly usedOverlayFraction: () => number
   readonly flush: () => Promise<void>
 }
 
@@ -28,7 +28,10 @@ const maxOverlayFractionForGarbage = 1 / 8
 
 export class GarbageFinder {
   readonly histories: Readonly<
-    Pick<Histories, 'isEmpty' | 'largestBytes' | 'budgetBytes' | 'storesDueForTrim' | 'takeGrowth'>
+    Pick<
+      Histories,
+      'isEmpty' | 'largestHistoryBytes' | 'budgetBytes' | 'storesDueForTrim' | 'takeGrowthInTrimCommands'
+    >
   >
   readonly #options: GarbageFinderOptions
 
@@ -87,7 +90,7 @@ export class GarbageFinder {
    * wait for one large batch.
    */
   async awaitBacklogCapacity(): Promise<void> {
-    const { overlayUsage, guard, flush } = this.#options
-    if (overlayUsage() > maxOverlayFractionForGarbage && !guard.isStopped) await flush()
+    const { usedOverlayFraction, guard, flush } = this.#options
+    if (usedOverlayFraction() > maxOverlayFractionForGarbage && !guard.isStopped) await flush()
   }
 }

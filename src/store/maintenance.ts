@@ -85,9 +85,9 @@ export class StateMaintenance {
    */
   #logTime: { readonly value: number; readonly monotonicMs: number }
   /** The revision and monotonic time at the start of the current period for detecting a quiet node. */
-  #periodStart: { readonly revision: number; readonly monotonicMs: number }
-  #lastAlarmAt = Number.NEGATIVE_INFINITY
-  #hasFreeSpace = true
+  #quietPeriodStart: { readonly revision: number; readonly monotonicMs: number }
+  #lastLowSpaceAlarmAt = Number.NEGATIVE_INFINITY
+  #hasSpaceToCompact = true
   #hasCompactedWholeDatabase = false
   /** The key ranges whose LevelDB files may still contain purged values. */
   readonly #spansWithPurgedValues: KeySpan[] = []
@@ -99,7 +99,7 @@ export class StateMaintenance {
     const { appliedState, clock } = options
     this.#options = options
     this.#logTime = { value: appliedState.logTime, monotonicMs: clock.monotonic() }
-    this.#periodStart = { revision: appliedState.revision, monotonicMs: clock.monotonic() }
+    this.#quietPeriodStart = { revision: appliedState.revision, monotonicMs: clock.monotonic() }
   }
 
   /** Starts whichever maintenance work is due. Call it about every second. */
@@ -108,21 +108,21 @@ export class StateMaintenance {
     const now = clock.monotonic()
     if (appliedState.logTime !== this.#logTime.value)
       this.#logTime = { value: appliedState.logTime, monotonicMs: now }
-    if (isLow) this.#lastAlarmAt = now
-    const isSpaceLow = now - this.#lastAlarmAt < lowSpaceModeDurationMs
+    if (isLow) this.#lastLowSpaceAlarmAt = now
+    const isSpaceLow = now - this.#lastLowSpaceAlarmAt < lowSpaceModeDurationMs
     if (watchLog.updateAge({ time: appliedState.logTime + now - this.#logTime.monotonicMs, isSpaceLow })) {
       // The watch log has events to drop, and only a LevelDB batch drops them. Suspending and resuming the
       // writer schedules such a batch.
       writer.suspend()
       writer.resume()
     }
-    this.#hasFreeSpace = freeBytes >= minFreeBytesToCompact
+    this.#hasSpaceToCompact = freeBytes >= minFreeBytesToCompact
     const isQuiet = this.#hasJustEndedQuietPeriod(now)
     this.#options.database
-      .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasFreeSpace })
+      .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasSpaceToCompact })
       .catch(onError)
     this.#startClearingWatchLog()
-    const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0 && this.#hasFreeSpace
+    const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0 && this.#hasSpaceToCompact
     if (!isQuiet && !isLow && !mustErasePurgedValues) return
     this.#runningCompaction ??= (
       mustErasePurgedValues ? this.#compactPurgedRanges() : this.#compactTables(isLow)
@@ -173,7 +173,7 @@ export class StateMaintenance {
   async #compactPurgedRanges(): Promise<void> {
     const { database, writer, isStopped } = this.#options
     const compactSpan = (span: KeySpan) =>
-      database.tables?.compact(span, () => this.#hasFreeSpace && !isStopped())
+      database.tables?.compact(span, () => this.#hasSpaceToCompact && !isStopped())
     const spans = this.#spansWithPurgedValues.splice(0)
     await writer.flush()
     await this.#runningWatchLogCleanup
@@ -217,16 +217,16 @@ export class StateMaintenance {
   }
 
   #hasJustEndedQuietPeriod(now: number): boolean {
-    const periodStart = this.#periodStart
-    if (now - periodStart.monotonicMs < quietNodeThreshold.ms) return false
-    this.#periodStart = { revision: this.#options.appliedState.revision, monotonicMs: now }
-    return this.#periodStart.revision - periodStart.revision < quietNodeThreshold.revisions
+    const quietPeriodStart = this.#quietPeriodStart
+    if (now - quietPeriodStart.monotonicMs < quietNodeThreshold.ms) return false
+    this.#quietPeriodStart = { revision: this.#options.appliedState.revision, monotonicMs: now }
+    return this.#quietPeriodStart.revision - quietPeriodStart.revision < quietNodeThreshold.revisions
   }
 
   async #compactTables(isLow: boolean): Promise<void> {
     const { database, watchLog, appliedState } = this.#options
     const { tables } = database
-    if (tables === undefined || !this.#hasFreeSpace) return
+    if (tables === undefined || !this.#hasSpaceToCompact) return
     for (const deadRows of [appliedState.changes.deadRows, appliedState.histories.deadRows]) {
       if (deadRows.bytes < minDeletedBytesToCompact) continue
       const requiredDeadFraction = isLow
@@ -249,6 +249,6 @@ export class StateMaintenance {
     // The flush comes first, because the deletes may still be in the overlay.
     await writer.flush()
     if ((await tables.bytesIn(span)) < minDeletedBytesToCompact) return
-    await tables.compact(span, () => this.#hasFreeSpace && !isStopped())
+    await tables.compact(span, () => this.#hasSpaceToCompact && !isStopped())
   }
 }

@@ -86,7 +86,7 @@ export class StateMachine {
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
-  readonly #copies: StateCopies
+  readonly #stateCopies: StateCopies
   readonly #checkpoints: CheckpointPool
   /** The digest of the state as of the last LevelDB batch. */
   #digest: Digest
@@ -130,7 +130,7 @@ export class StateMachine {
     const storedValues = new StoredValues({
       database: options.level,
       overlay: rowWriter.overlay,
-      freeBytes: () => this.#applier.freeBytes,
+      freeOverlayBytes: () => this.#applier.freeOverlayBytes,
       onError: (error) => this.#guard.handleReadError(error),
     })
     const { limits = formatLimits, thresholds = defaultThresholds } = options
@@ -153,7 +153,7 @@ export class StateMachine {
       lastBatchNumber,
       durableIndex: meta.lastApplied,
       captureExtraRows: () => this.#captureBatchRows(),
-      startsWithChanges: meta.unfinished !== undefined,
+      hasInitialUnflushedChanges: meta.unfinished !== undefined,
       onBatchDurable: () => this.#maintenance.onBatchWritten(),
       onFailure: options.onFailure,
     })
@@ -179,7 +179,11 @@ export class StateMachine {
     })
     this.#changeFeed.follow({ onPurged: (purge) => this.#maintenance.schedulePurgeErasure(purge) })
     this.#checkpoints = new CheckpointPool(options.level)
-    this.#copies = new StateCopies({ ...sharedOptions, level: options.level, checkpoints: this.#checkpoints })
+    this.#stateCopies = new StateCopies({
+      ...sharedOptions,
+      level: options.level,
+      checkpoints: this.#checkpoints,
+    })
     const appliedState = this.#appliedState
     const { stores, tokens, tombstones, audit } = appliedState
     const readSources = {
@@ -190,7 +194,7 @@ export class StateMachine {
       expiryCutoff: () => appliedState.expiryCutoff,
       runGuardedRead: this.#guard.readIfUsable,
     }
-    const acquireCheckpoint = () => this.#copies.acquireCheckpoint()
+    const acquireCheckpoint = () => this.#stateCopies.acquireCheckpoint()
     const rangeReads = new RangeReads({
       ...readSources,
       appliedState,
@@ -207,15 +211,15 @@ export class StateMachine {
       checkUsable: () => this.#guard.checkUsable(),
     })
     this.catalog = new Catalog(appliedState)
-    const overlayUsage = () => rowWriter.overlay.bytes / this.#applier.overlayBound
-    this.garbage = new GarbageFinder({ ...readSources, appliedState, rangeReads, overlayUsage })
+    const usedOverlayFraction = () => rowWriter.overlay.bytes / this.#applier.maxUnflushedBytes
+    this.garbage = new GarbageFinder({ ...readSources, appliedState, rangeReads, usedOverlayFraction })
     const { readAhead, slowReads } = this.#applier
     this.costs = new CommandCosts({ ...readSources, appliedState, readAhead, slowReads })
   }
 
   /** Snapshots, backups and the files of the state. */
   get copies(): Omit<StateCopies, 'verifyRows' | 'acquireCheckpoint'> {
-    return this.#copies
+    return this.#stateCopies
   }
 
   /** The index of the last completely applied entry. */
@@ -258,7 +262,7 @@ export class StateMachine {
    * The estimated memory that unflushed changes take, and the bound above which apply waits, both in bytes.
    */
   get overlay(): { readonly bytes: number; readonly bound: number } {
-    return { bytes: this.#rowWriter.overlay.bytes, bound: this.#applier.overlayBound }
+    return { bytes: this.#rowWriter.overlay.bytes, bound: this.#applier.maxUnflushedBytes }
   }
 
   /** The last configuration that was applied. */
@@ -348,7 +352,7 @@ export class StateMachine {
    * verification reads a checkpoint, so the files of that checkpoint occupy disk space until it is done.
    */
   async verifyRows(options: VerifyOptions = {}): Promise<VerifiedState> {
-    const verifiedState = await this.#copies.verifyRows(options)
+    const verifiedState = await this.#stateCopies.verifyRows(options)
     // The state may have been closed after the last row was read.
     this.#guard.checkUsable()
     this.#isVerified = true
@@ -384,7 +388,7 @@ export class StateMachine {
 
   /** Returns the peer's latest incarnation in the applied log, or 0 if none of its commands was applied. */
   incarnationOf(peer: string): number {
-    return this.#appliedState.origins.incarnationOf(peer)
+    return this.#appliedState.originNodes.incarnationOf(peer)
   }
 
   /**
@@ -418,6 +422,6 @@ export class StateMachine {
     this.#digest = digestOf(meta)
     this.#rowWriter.overlay.batchesIncludeHashes = supports(meta.commandVersion, 'hashedPointers')
     const localRows = this.#watchLog.takeDirtyRows(meta.revision, meta.time)
-    return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), localRows }
+    return { lastApplied: meta.lastApplied, metaRow: encodeMeta(meta), localRows }
   }
 }

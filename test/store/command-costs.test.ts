@@ -73,20 +73,20 @@ describe.each(['in LevelDB', 'waiting for a batch'])(
       await write(machine, [...fill('few/', 3), ...fill('most/', 999), ...fill('many/', 1000)])
       const { costs } = machine.state
       expect(costs.isCheap(range('few/'))).toBe(false)
-      expect(await costs.measure(range('few/'))).toEqual({ work: 23, largeRanges: [] })
-      expect((await costs.measure(range('most/'))).largeRanges).toEqual([])
+      expect(await costs.measure(range('few/'))).toEqual({ work: 23, largeDeletedRanges: [] })
+      expect((await costs.measure(range('most/'))).largeDeletedRanges).toEqual([])
       const prefixes = ['few/', 'many/'].map(
         (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
       )
       const large = await costs.measure(transactionOf(prefixes))
       expect(large.work).toBeGreaterThanOrEqual(admissionWorkLimit)
-      expect(large.largeRanges).toHaveLength(2)
+      expect(large.largeDeletedRanges).toHaveLength(2)
       // Counting stops within the first range, so the second range has an unknown size, and counts as large
       // too.
       const nearlyFull = ['most/', 'other/'].map(
         (one) => ({ ...prefixes[0], prefix: bytes(one) }) as Operation,
       )
-      expect((await costs.measure(transactionOf(nearlyFull))).largeRanges).toHaveLength(2)
+      expect((await costs.measure(transactionOf(nearlyFull))).largeDeletedRanges).toHaveLength(2)
       const around = ['few/', 'none/'].map(
         (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
       )
@@ -189,7 +189,10 @@ it("a transaction's estimated cost includes every repetition of the same prefix 
   await machine.run(...fill('r/', 30))
   await machine.state.flush()
   const prefixes = Array(10).fill({ type: 'deletePrefix', store, prefix: bytes('r/') })
-  expect(await machine.state.costs.measure(transactionOf(prefixes))).toEqual({ work: 500, largeRanges: [] })
+  expect(await machine.state.costs.measure(transactionOf(prefixes))).toEqual({
+    work: 500,
+    largeDeletedRanges: [],
+  })
 })
 
 it("a transaction's estimated cost includes every read of a value that the same transaction has written", async () => {

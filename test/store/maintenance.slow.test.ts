@@ -147,8 +147,8 @@ describe('while disk space is low', () => {
 
 it('splits the compaction of a key range into steps without gaps', () => {
   const tables = [...'ahcdfez'].map((key, number) => {
-    const largest = Buffer.concat([bytes(key), Buffer.alloc(8)])
-    return { level: 1, number, bytes: 5, smallest: largest, largest }
+    const largestKey = Buffer.concat([bytes(key), Buffer.alloc(8)])
+    return { level: 1, number, bytes: 5, smallestKey: largestKey, largestKey }
   })
   const steps = compactionSteps(tables, { first: bytes('b'), last: bytes('x') }, 10)
   expect(steps.map(({ first, last }) => `${first}${last}`)).toEqual(['bd', 'df', 'fx'])

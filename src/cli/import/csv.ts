@@ -4,7 +4,7 @@ import { isUtf8 } from 'node:buffer'
 import { finished } from 'node:stream/promises'
 import { CsvError, Parser } from 'csv-parse'
 
-import { maxLineBytes } from '../../store/model/bounds.ts'
+import { maxExportLineBytes } from '../../store/model/bounds.ts'
 import { encodingError, type ImportRow, parseExpiry, rowError, textType } from './rows.ts'
 
 /** The allowed column titles, which are matched case-insensitively. */
@@ -69,7 +69,7 @@ async function* csvRecords(
     // invalid bytes. `decodeCell` later checks each cell and decodes it as UTF-8.
     encoding: 'latin1',
     relax_column_count: true,
-    max_record_size: maxLineBytes,
+    max_record_size: maxExportLineBytes,
     // Collect the records in a callback instead of reading them from the stream. A stream that fails discards
     // its buffered records, and those are needed to count the line of the error.
     on_record: (cells) => void parsedRecords.push(cells),
@@ -98,7 +98,7 @@ async function* csvRecords(
 function describeCsvError({ code }: CsvError): string {
   if (code === 'CSV_QUOTE_NOT_CLOSED')
     return 'opens a quote that is never closed: the file is truncated or malformed'
-  if (code === 'CSV_MAX_RECORD_SIZE') return `begins a row that must end within ${maxLineBytes} bytes`
+  if (code === 'CSV_MAX_RECORD_SIZE') return `begins a row that must end within ${maxExportLineBytes} bytes`
   return 'has a stray quote: a field with quotes must be quoted as a whole, with its own quotes doubled'
 }
 

@@ -7,7 +7,7 @@
 
 import { isUtf8 } from 'node:buffer'
 
-import { maxLineBytes } from '../../store/model/bounds.ts'
+import { maxExportLineBytes } from '../../store/model/bounds.ts'
 import { encodingError, rowError } from './rows.ts'
 
 export type JsonRecord = {
@@ -80,8 +80,11 @@ class RecordSplitter {
       record.chunks.push(chunk.subarray(offset, endOffset))
       record.byteLength += endOffset - offset
       offset = endOffset
-      if (record.byteLength > maxLineBytes)
-        throw rowError(record.location, `begins a JSON object that must end within ${maxLineBytes} bytes`)
+      if (record.byteLength > maxExportLineBytes)
+        throw rowError(
+          record.location,
+          `begins a JSON object that must end within ${maxExportLineBytes} bytes`,
+        )
       if (this.#bracketDepth > 0) continue
       if (this.#currentList?.enclosingObject !== record) records.push(parseRecord(record))
       this.#currentRecord = undefined

@@ -1,7 +1,7 @@
 // Splits a stream into lines, each with the offset at which it ends, so that an interrupted export can
 // continue there.
 
-import { maxLineBytes } from '../../store/model/bounds.ts'
+import { maxExportLineBytes } from '../../store/model/bounds.ts'
 
 const newlineByte = 10
 
@@ -16,7 +16,7 @@ export type Line = {
   readonly isTerminated: boolean
 }
 
-/** Yields the lines of a stream. Rejects if a line exceeds `maxLineBytes`. */
+/** Yields the lines of a stream. Rejects if a line exceeds `maxExportLineBytes`. */
 export async function* linesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Line> {
   let lineChunks: Uint8Array[] = []
   let unfinishedLineBytes = 0
@@ -36,12 +36,12 @@ export async function* linesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerato
       lineNumber += 1
       lineChunks = []
       unfinishedLineBytes = 0
-      yield { bytes, endOffset: endOffset, lineNumber: lineNumber, isTerminated: true }
+      yield { bytes, endOffset, lineNumber, isTerminated: true }
     }
     lineChunks.push(chunk.subarray(lineStart))
     unfinishedLineBytes += chunk.length - lineStart
-    if (unfinishedLineBytes > maxLineBytes)
-      throw new Error(`Line ${lineNumber + 1} has more than ${maxLineBytes} bytes.`)
+    if (unfinishedLineBytes > maxExportLineBytes)
+      throw new Error(`Line ${lineNumber + 1} has more than ${maxExportLineBytes} bytes.`)
   }
   if (unfinishedLineBytes === 0) return
   yield {

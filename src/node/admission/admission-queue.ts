@@ -9,8 +9,8 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import {
   admissionWorkLimit,
+  type CommandCost,
   type CommandCosts,
-  type Cost,
   mayBeExpensive,
   unknownCost,
 } from '../../store/command-costs.ts'
@@ -40,7 +40,7 @@ type AdmissionQueueOptions = {
    * Makes the members read large ranges into their caches before the range delete enters the log. Never
    * rejects.
    */
-  readonly prefetch: (ranges: Cost['largeRanges']) => Promise<void>
+  readonly prefetch: (ranges: CommandCost['largeDeletedRanges']) => Promise<void>
   /**
    * Resolves when this node has applied the commands that it has proposed so far, or has stopped waiting for
    * them. Never rejects.
@@ -90,7 +90,7 @@ type QueuedCommand = {
   readonly arrivedAt: number
   /** The monotonic time at which the command is refused if it has not been proposed. */
   refuseAt: number
-  cost: Cost | undefined
+  cost: CommandCost | undefined
 }
 
 /**
@@ -304,7 +304,7 @@ export class AdmissionQueue {
         if (!lane.isMeasuring) void this.#measureCost(queuedCommand)
         return
       }
-      if (cost.largeRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
+      if (cost.largeDeletedRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
         if (lane.name.startsWith(tombstoneWaitLanePrefix)) return
         this.#moveToTombstoneWaitLane(queuedCommand)
       } else if (
@@ -362,7 +362,7 @@ export class AdmissionQueue {
    * Prefetches and proposes an admitted command. Its work counts until it is applied, even if its client has
    * disconnected by then. Never rejects.
    */
-  async #admit(queuedCommand: QueuedCommand, cost: Cost): Promise<void> {
+  async #admit(queuedCommand: QueuedCommand, cost: CommandCost): Promise<void> {
     const { clock, prefetch } = this.#options
     const { lane, waiter } = queuedCommand
     const admittedAt = clock.monotonic()
@@ -375,9 +375,9 @@ export class AdmissionQueue {
     lane.waiting.delete(queuedCommand)
     lane.admittedWork += work
     this.#workCountedAgainstLimit += countedWork
-    if (cost.largeRanges.length > 0) {
+    if (cost.largeDeletedRanges.length > 0) {
       queuedCommand.refuseAt = waiter.deadline
-      await prefetch(cost.largeRanges)
+      await prefetch(cost.largeDeletedRanges)
     }
     if (!waiter.isSettled) await this.#propose(queuedCommand)
     const endedAt = clock.monotonic()

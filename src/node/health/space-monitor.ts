@@ -4,7 +4,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
-import type { Reserve } from '../../store/disk/reserve.ts'
+import type { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { NodeContext } from '../context.ts'
 import { LowSpaceDetector, spaceThresholds } from '../monitoring/free-space.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -15,7 +15,7 @@ type SpaceMonitorOptions = NodeContext & {
   readonly freeBytes: () => Promise<number>
   /** A fixed interval between measurements in milliseconds, which overrides `checkIntervalMs`. */
   readonly spaceCheckMs?: number | undefined
-  readonly reserve: Reserve
+  readonly reserve: DiskSpaceReserve
 }
 
 /**

@@ -9,7 +9,10 @@ import type { GarbageFinder } from '../../store/garbage-finder.ts'
 import { LeaderTask, type LeaderTaskOptions, proposalTimeoutMs } from './leader-task.ts'
 
 type StateForTrimming = Pick<GarbageFinder, 'awaitBacklogCapacity'> & {
-  readonly histories: Pick<GarbageFinder['histories'], 'storesDueForTrim' | 'takeGrowth' | 'largestBytes'>
+  readonly histories: Pick<
+    GarbageFinder['histories'],
+    'storesDueForTrim' | 'takeGrowthInTrimCommands' | 'largestHistoryBytes'
+  >
 }
 
 type TrimmerOptions = LeaderTaskOptions & {
@@ -56,7 +59,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     const startedAt = clock.monotonic()
     // Read and reset how much each history has grown. Followers reset it too, so that a new leader sees only
     // recent growth.
-    let growthByStore = replica.machine?.garbage.histories.takeGrowth()
+    let growthByStore = replica.machine?.garbage.histories.takeGrowthInTrimCommands()
     if (!this.isLeader) return
     // Decide what is too old by one fixed time for the whole round. With a moving time, steady writes would
     // always leave something to trim, and the round would not end.
@@ -70,7 +73,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
       if (stores.length === 0) return
       await Promise.all(stores.map((store) => this.propose({ type: 'trimHistory', store, maxBytes })))
       if (stores.length === 1) await replica.machine?.garbage.awaitBacklogCapacity()
-      growthByStore = replica.machine?.garbage.histories.takeGrowth()
+      growthByStore = replica.machine?.garbage.histories.takeGrowthInTrimCommands()
     }
   }
 
@@ -113,7 +116,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     if (!areDisksFull() || clock.monotonic() < this.#nextHistoryShrinkAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = historyShrinkOnFullDisk
     this.#nextHistoryShrinkAt = clock.monotonic() + pauseMs
-    const largestHistoryBytes = replica.machine?.garbage.histories.largestBytes ?? 0
+    const largestHistoryBytes = replica.machine?.garbage.histories.largestHistoryBytes ?? 0
     const maxBytes = Math.max(bytes, largestHistoryBytes - bytes)
     if (largestHistoryBytes > maxBytes)
       logger.warn({ maxBytes }, 'shortening the largest history: the disks are full')

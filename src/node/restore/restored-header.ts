@@ -23,7 +23,7 @@ import {
   encodeTokens,
   hashOfHeader,
 } from '../../store/snapshots/backup-format.ts'
-import { countJsonParts, type JsonParts } from '../../store/snapshots/json-slices.ts'
+import { countJsonParts, type JsonPartCounts } from '../../store/snapshots/json-slices.ts'
 import { grantBytesOf } from '../../store/tables/tokens.ts'
 import type { RestoreResult } from '../node-api.ts'
 
@@ -35,7 +35,7 @@ const tokenBytesPerRestoreStep = 256 * 1024
  * (`outline`), and in one store or token (`item`). The largest valid header has about 7,000,000 values. They
  * are counted before parsing, because a parsed value needs far more memory than its text.
  */
-const maxJsonParts: Readonly<JsonParts> = { all: 10_000_000, outline: 1000, item: 200_000 }
+const maxJsonParts: Readonly<JsonPartCounts> = { all: 10_000_000, outline: 1000, item: 200_000 }
 
 /**
  * The limit for the total size of the tokens' grants in a backup's header, in bytes. A header that fits into

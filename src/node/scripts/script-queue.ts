@@ -19,16 +19,16 @@ import {
   commandVersionOf,
   decodeCommand,
   encodeCommand,
-  isEvaluate,
+  isEvaluateCommand,
 } from '../../store/commands/commands.ts'
 import { encodeValidated } from '../../store/commands/validation.ts'
 import type { CommandBatch, NumberedCommand } from '../../store/model/commands.ts'
 import { featureVersions } from '../../store/model/features.ts'
 import {
   type KeyLockRequest,
-  keyLockAccepted,
   keyLockRequestOf,
   mayBeKeyLock,
+  noOpForAcceptedKeyLock,
 } from '../../store/model/key-locks.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
 import type { EncodedWriteSet, ScriptEvaluationStarter, WrittenLockNames } from '../node-api.ts'
@@ -129,7 +129,7 @@ const declinedScriptCommand = Uint8Array.from(
   }),
 )
 
-const lockAcceptedCommand = Uint8Array.from(encodeCommand(keyLockAccepted))
+const lockAcceptedCommand = Uint8Array.from(encodeCommand(noOpForAcceptedKeyLock))
 
 export class ScriptQueue {
   readonly #options: ScriptQueueOptions
@@ -203,7 +203,7 @@ export class ScriptQueue {
     const now = this.#options.clock.monotonic()
     const isTracking = !this.isEmpty || now < this.#keyTrackingEndsAt
     const hasScript = batches.some(({ commands }) =>
-      commands.some(({ bytes }) => isEvaluate(bytes) || mayBeKeyLock(bytes)),
+      commands.some(({ bytes }) => isEvaluateCommand(bytes) || mayBeKeyLock(bytes)),
     )
     if (!isTracking && !hasScript) return false
     if (!isTracking) {

@@ -259,7 +259,7 @@ async function findLog(options: RecoveryOptions, meta: Meta | undefined): Promis
   const appliedPosition =
     meta === undefined ? undefined : { index: meta.lastApplied, term: meta.lastAppliedTerm }
   try {
-    const { state, tail } = await readLog({
+    const { state, unconfirmedTail: tail } = await readLog({
       disk,
       directory: join(directory, 'log'),
       node,

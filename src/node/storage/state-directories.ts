@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import type { DiskFile } from '../../store/disk/disk.ts'
-import type { Reserve } from '../../store/disk/reserve.ts'
+import type { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { checkFilesReadable } from '../../store/engine/level-readable.ts'
@@ -55,7 +55,7 @@ export type StateOpenResult =
 
 export class StateDirectories {
   readonly #options: StateDirectoriesOptions
-  readonly #reserve: Reserve
+  readonly #reserve: DiskSpaceReserve
   /**
    * The highest directory number so far. A process never reuses a number, even if its directory was removed.
    */
@@ -63,7 +63,7 @@ export class StateDirectories {
   /** The name of the directory that was opened last, and whether its rows are known to be verified. */
   #verification: { readonly name: string; readonly verification: Verification } | undefined
 
-  constructor(options: StateDirectoriesOptions, reserve: Reserve) {
+  constructor(options: StateDirectoriesOptions, reserve: DiskSpaceReserve) {
     this.#reserve = reserve
     this.#options = options
   }

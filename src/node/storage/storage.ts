@@ -12,7 +12,7 @@ import { incarnationAfterLogLoss } from '../../raft/legacy/incarnations.ts'
 import { recordsLogIds } from '../../raft/log-identity.ts'
 import type { HardState, Member, MemberId, Snapshot } from '../../raft/types.ts'
 import { Mutex } from '../../runtime/mutex.ts'
-import { Reserve } from '../../store/disk/reserve.ts'
+import { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import type { BootstrapRecord } from '../../store/model/bootstrap-record.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -83,7 +83,7 @@ export const emptyDirectoryReason = 'The data directory was empty.'
 const defaultReserveBytes = 64 * 1024 * 1024
 
 export class Storage {
-  readonly reserve: Reserve
+  readonly reserve: DiskSpaceReserve
   /**
    * A flag on disk that is set until this node's data has caught up with the cluster for the first time.
    * Until then the data may lack keys that existed long before this node joined. So the node serves no reads,
@@ -128,7 +128,7 @@ export class Storage {
     this.#options = options
     this.catchingUpMarker = new MarkerFile('catching-up', options)
     this.unconfirmedCopyMarker = new MarkerFile('copied', options)
-    this.reserve = new Reserve({
+    this.reserve = new DiskSpaceReserve({
       disk,
       path: join(directory, 'reserve'),
       bytes: options.reserveBytes ?? defaultReserveBytes,

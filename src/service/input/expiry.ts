@@ -4,7 +4,7 @@
 import { parseDuration } from '../../protocol/duration.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import type { FixedExpiry, Ttl } from '../../store/model/commands.ts'
-import { isLeaseId, type Leased } from '../../store/model/leases.ts'
+import { isLeaseId, type LeaseExpiry } from '../../store/model/leases.ts'
 import { invalid } from '../refusals.ts'
 
 export type ExpiryInput = {
@@ -32,7 +32,7 @@ export function parseLeaseId(text: string, field = 'lease'): string {
  * the store's default TTL then applies.
  */
 export function parseExpiry({ ttl, expires, lease }: ExpiryInput): {
-  readonly ttl?: Ttl | FixedExpiry | Leased
+  readonly ttl?: Ttl | FixedExpiry | LeaseExpiry
 } {
   if (lease !== undefined) {
     if ((ttl ?? expires) !== undefined)
@@ -60,7 +60,7 @@ export function parseExpiry({ ttl, expires, lease }: ExpiryInput): {
  * lease.
  */
 export function parseExpiryOrKeep(input: ExpiryInput): {
-  readonly ttl?: Ttl | FixedExpiry | Leased | 'keep'
+  readonly ttl?: Ttl | FixedExpiry | LeaseExpiry | 'keep'
 } {
   return input.ttl === 'keep' && (input.expires ?? input.lease) === undefined
     ? { ttl: 'keep' }

@@ -35,7 +35,7 @@ export type AuditedAction = {
 export type AuditContext = Pick<HandlerContext, 'state' | 'token'>
 
 /**
- * `auditAccountOf` follows a token's chain of minters for at most this many links, because the walk is
+ * `auditQuotaAccountOf` follows a token's chain of minters for at most this many links, because the walk is
  * repeated for every audit record. All tokens with a longer chain share one size quota in the audit log.
  */
 const maxMinterChainLength = 16
@@ -78,7 +78,7 @@ export function auditRecords(
       tokenMintedBy: token.mintedBy,
     }),
     pool: token.principal.type === 'admin' ? 'admin' : 'other',
-    account: auditAccountOf(action, token, state.tokens),
+    account: auditQuotaAccountOf(action, token, state.tokens),
   }))
 }
 
@@ -86,19 +86,19 @@ export function auditRecords(
  * Returns the account (the size quota in the audit log) that an audit record counts against. A minted token
  * uses the account of the first token in its chain of minters, so that minting cannot gain more space.
  */
-function auditAccountOf(action: AuditAction, token: Token, tokens: TokenTable): string {
+function auditQuotaAccountOf(action: AuditAction, token: Token, tokens: TokenTable): string {
   // A token's bulk deletes have a separate size quota. Services delete ranges routinely, and these records
   // would otherwise evict the records of the token's other actions.
   const accountKind = action === 'range-delete' || action === 'bulk-delete' ? 'deletes' : 'actions'
   if (token.principal.type === 'app') return `${accountKind} app ${token.principal.app}`
-  let account = identityOf(token)
+  let rootMinterIdentity = identityOf(token)
   for (let depth = 0, { mintedBy } = token; mintedBy !== undefined; depth++) {
     if (depth === maxMinterChainLength) return 'nested'
     const minter = tokens.byName(mintedBy)
-    account = minter === undefined ? mintedBy : identityOf(minter)
+    rootMinterIdentity = minter === undefined ? mintedBy : identityOf(minter)
     mintedBy = minter?.mintedBy
   }
-  return `${accountKind} token ${account}`
+  return `${accountKind} token ${rootMinterIdentity}`
 }
 
 export function auditTransaction(
@@ -137,9 +137,9 @@ export function auditLeaseRevocation(
   outcome: Outcome,
   { state, token }: AuditContext,
 ): readonly AuditedAction[] {
-  const identity = state.leases.get(lease)?.owner
-  if (outcome.type !== 'leaseRevoked' || identity === identityOf(token)) return []
-  const ownerName = identity && nameOfIdentity(identity)
+  const ownerIdentity = state.leases.get(lease)?.owner
+  if (outcome.type !== 'leaseRevoked' || ownerIdentity === identityOf(token)) return []
+  const ownerName = ownerIdentity && nameOfIdentity(ownerIdentity)
   return [{ action: 'lease-revoke', details: { lease, owner: ownerName, deleted: outcome.deleted } }]
 }
 

@@ -113,7 +113,7 @@ export class RecordChanges {
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
   readonly #storedValues: StoredValues
-  #changingStores: readonly OpenStore[] = []
+  #storesBeingChanged: readonly OpenStore[] = []
 
   constructor(state: ChangeContext, rowWriter: RowWriter, storedValues: StoredValues) {
     this.#state = state
@@ -126,7 +126,7 @@ export class RecordChanges {
    * changes, but a listing would not, because only some of the changed rows are in the overlay.
    */
   isChangingStore(store: number): boolean {
-    return this.#changingStores.some(({ number }) => number === store)
+    return this.#storesBeingChanged.some(({ number }) => number === store)
   }
 
   /** Executes the changes of one revision at once. */
@@ -155,15 +155,15 @@ export class RecordChanges {
     for (const range of ranges) this.#chargeHistoryBudgetForRange(range)
     for (const [store, count] of countDeltaByStore) this.#state.stores.addToCounts(store, count)
     const rowRemovalSteps = this.#hideRangesWithTombstone(ranges)
-    const endAtomicView = overlay.showPendingChanges((name) => {
+    const stopShowingPendingChanges = overlay.showPendingChanges((name) => {
       const mutation = mutationsByRowName.get(name)
       return mutation && { value: newRowOf(mutation) }
     })
     const stores = [...countDeltaByStore.keys(), ...ranges.map(({ store }) => store)]
-    this.#changingStores = stores
+    this.#storesBeingChanged = stores
     feed.expectedChangeCount = mutations.length + sumOverRanges(ranges, ({ rowNames }) => rowNames.length)
     const isRecordedInHistory =
-      stores.length > 0 && stores.every((store) => histories.recordsRevision(store, revision))
+      stores.length > 0 && stores.every((store) => histories.isRevisionRecorded(store, revision))
     const keyBytes = sumOverRanges(ranges, (range) => range.keyBytes)
     if (isRecordedInHistory) feed.watchLog.skipIfLarge(revision, keyBytes)
     for (const range of ranges) yield* this.#publishRangeDeleteEvents(range)
@@ -182,8 +182,8 @@ export class RecordChanges {
     }
     feed.finishRevision()
     if (isRecordedInHistory) feed.watchLog.restartIfLarge(revision, logTime)
-    endAtomicView()
-    this.#changingStores = []
+    stopShowingPendingChanges()
+    this.#storesBeingChanged = []
     if (rowRemovalSteps !== undefined) yield* rowRemovalSteps
   }
 
@@ -249,7 +249,7 @@ export class RecordChanges {
     // The delete belongs into the store's history only if the history was already enabled when the range was
     // deleted. A history row from before the start of the history would never be trimmed.
     const isRecordedInHistory =
-      store !== undefined && this.#state.histories.recordsRevision(store, deletion.revision)
+      store !== undefined && this.#state.histories.isRevisionRecorded(store, deletion.revision)
     this.removeDeletedRow(location, record, isRecordedInHistory ? deletion : undefined)
     return record.size
   }
@@ -264,16 +264,16 @@ export class RecordChanges {
     // range delete has only hidden are not in that count.
     const store = this.#state.stores.byNumber(storeNumber)
     const removal = { location, before, after: undefined }
-    if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
+    if (store !== undefined) this.#moveReplacedRecordToWatchLog({ store, ...removal })
     const replacedRecord = this.#writeRow(removal, undefined, deletion !== undefined)
     if (deletion !== undefined)
       this.#state.histories.recordRangeDelete(storeNumber, location.key, deletion, replacedRecord)
   }
 
-  #chargeHistoryBudgetForRange({ store, rowNames, keyBytes, historyCost }: DeletedRange): void {
+  #chargeHistoryBudgetForRange({ store, rowNames, keyBytes, historyCostBytes }: DeletedRange): void {
     if (this.#state.histories.budgetBytes === undefined || !keepsHistory(store)) return
     const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
-      ? historyCost
+      ? historyCostBytes
       : estimateLegacyDeleteCost(rowNames.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#state.histories.chargeBudget(store, cost, this.#state.revision)
   }
@@ -322,12 +322,14 @@ export class RecordChanges {
     const { histories, leases, tombstones, feed, revision } = this.#state
     if (before === undefined && after === undefined) return
     const isVisibleChange = isOpen(store) && after?.revision !== before?.revision
-    const isRecordedInHistory = isVisibleChange && histories.recordsRevision(store, revision)
-    this.#moveToWatchLog(mutation)
+    const isRecordedInHistory = isVisibleChange && histories.isRevisionRecorded(store, revision)
+    this.#moveReplacedRecordToWatchLog(mutation)
     leases.updateAttachment(name, after)
     if (after !== undefined) tombstones.recordWrite(name)
     const renewedRow =
-      before && after?.keepsValue ? this.#storedValues.deferRenewedRow(location, before, after) : undefined
+      before && after?.keepsPreviousValue
+        ? this.#storedValues.deferRenewedRow(location, before, after)
+        : undefined
     const row = renewedRow?.recordValue ?? newRowOf(mutation)
     const replacedRecord = this.#writeRow(mutation, renewedRow ?? row, isRecordedInHistory)
     if (rows?.has(name))
@@ -383,11 +385,11 @@ export class RecordChanges {
     return keepsHistory(store) && !this.#state.feed.isWatched(store.number)
   }
 
-  #moveToWatchLog({ store, location, before, after }: Mutation): void {
+  #moveReplacedRecordToWatchLog({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
     if (!isOpen(store) || !this.#state.feed.watchLog.needsCopyOf(before)) return
     if (this.#mayRelyOnHistoryForValues(store) || (keepsHistory(store) && needsSeparateRow(before))) return
-    this.#state.feed.watchLog.addReplaced(
+    this.#state.feed.watchLog.addReplacedRecord(
       before.revision,
       location.key,
       this.#storedValues.rowOfReplacedRecord(location, before),

@@ -69,7 +69,7 @@ export type Refused = Extract<Outcome, { type: 'refused' }>
 
 export const doneDecision = { outcome: { type: 'done' } } as const
 
-const noChangeSteps: readonly RevisionChanges[] = []
+const noRevisionChanges: readonly RevisionChanges[] = []
 
 /** Commits decisions. Only this class changes the state's revision. */
 export class DecisionCommitter {
@@ -109,15 +109,15 @@ export class DecisionCommitter {
    * most commands write one key.
    */
   commit(
-    { revision = this.#revision, changesPerRevision = noChangeSteps, execute }: Decision,
+    { revision = this.#revision, changesPerRevision = noRevisionChanges, execute }: Decision,
     fetchedRows: FetchedRows,
   ): void {
     this.#revision = revision
     execute?.()
-    for (const step of changesPerRevision) {
+    for (const revisionChanges of changesPerRevision) {
       this.#revision = revision
       revision += 1
-      this.#state.changes.execute(step.mutations, fetchedRows.rows)
+      this.#state.changes.execute(revisionChanges.mutations, fetchedRows.rows)
     }
   }
 
@@ -128,7 +128,7 @@ export class DecisionCommitter {
   *commitInSteps(decision: Decision, fetchedRows: FetchedRows): Generator<void, void> {
     const {
       revision = this.#revision,
-      changesPerRevision = noChangeSteps,
+      changesPerRevision = noRevisionChanges,
       execute,
       followUpWork = [],
     } = decision

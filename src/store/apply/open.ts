@@ -16,7 +16,7 @@ import type { Token } from '../model/tokens.ts'
 import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
 import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import {
-  type BatchRow,
+  type BatchMarker,
   cleanCloseKey,
   decodeBatchMarker,
   decodeMeta,
@@ -34,7 +34,7 @@ import {
 import { AuditTable } from '../tables/audit.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
 import { LeaseTable } from '../tables/leases.ts'
-import { OriginTable } from '../tables/node-deduplication.ts'
+import { OriginNodeTable } from '../tables/node-deduplication.ts'
 import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
 import { TombstoneTable } from '../tables/tombstones.ts'
@@ -119,7 +119,7 @@ type StateBeingLoaded = {
   leases: LeaseTable
   tombstones: TombstoneTable
   audit: AuditTable
-  origins: OriginTable
+  originNodes: OriginNodeTable
   sessions: Sessions
   idempotencyKeys: IdempotencyKeys
   /** The rows of the running restore, in key order. Empty if no restore is running. */
@@ -149,7 +149,7 @@ function emptyState(meta: Meta, limits: Limits): StateBeingLoaded {
     leases: new LeaseTable(rowWriter),
     tombstones: new TombstoneTable(rowWriter, meta.collectedTo),
     audit: new AuditTable(limits),
-    origins: new OriginTable(),
+    originNodes: new OriginNodeTable(),
     sessions: new Sessions(limits),
     idempotencyKeys: new IdempotencyKeys(limits),
     restoreRows: [],
@@ -225,7 +225,7 @@ export async function loadState({
     rowWriter,
     stores,
     tokens,
-    origins,
+    originNodes,
     sessions,
     leases,
     tombstones,
@@ -244,8 +244,8 @@ export async function loadState({
   }
   await loadTable('stores', (key, value) => stores.push(decodeStore(key, value)))
   await loadTable('tokens', (key, value) => tokens.push(decodeToken(key, value)))
-  await loadTable('origins', (key, value) => origins.loadOrigin(key, value))
-  await loadTable('outcomes', (key, value) => origins.loadOutcomes(key, value))
+  await loadTable('origins', (key, value) => originNodes.loadOrigin(key, value))
+  await loadTable('outcomes', (key, value) => originNodes.loadOutcomes(key, value))
   await loadTable('sessions', (key, value) => sessions.load(key, value))
   await loadTable('leases', (key, value) => leases.loadLease(key, value))
   for await (const [key, value] of database.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
@@ -268,7 +268,7 @@ export async function loadState({
   }
 }
 
-async function readBatchMarker(database: StateLevel, key: Buffer): Promise<BatchRow | undefined> {
+async function readBatchMarker(database: StateLevel, key: Buffer): Promise<BatchMarker | undefined> {
   const row = await database.get(key)
   return row === undefined ? undefined : decodeBatchMarker(key, row)
 }

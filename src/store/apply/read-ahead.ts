@@ -144,7 +144,7 @@ export class ReadAhead {
    * Takes the prefetched metadata for this range out of the cache, and returns it. No other command may be
    * applied while the result is in use.
    */
-  async take(range: RecordRange | undefined): Promise<ReadAheadLookup | undefined> {
+  async takeCachedRange(range: RecordRange | undefined): Promise<ReadAheadLookup | undefined> {
     const { from, to } = range !== undefined && this.#cachedReads.size > 0 ? nameRangeOf(range) : {}
     const cachedRead = [...this.#cachedReads].find(({ ranges }) =>
       ranges.some((candidate) => candidate.from === from && candidate.to === to),
@@ -193,7 +193,7 @@ export class ReadAhead {
     let recordCount = 0
     let keyBytes = 0
     for (const bounds of cachedRead.ranges.flatMap((range) =>
-      readContext.tombstones.partsToRead(keyRangeOf(range)),
+      readContext.tombstones.subrangesToRead(keyRangeOf(range)),
     )) {
       const scannedRange = { ...nameRangeOf(bounds), records: [] as PrefetchedRecord[] }
       scannedRanges.push(scannedRange)

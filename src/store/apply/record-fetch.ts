@@ -5,10 +5,10 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { PointerFilter, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
-import { extractOverlayRanges, type RowSource, rowsOrPointersWithin } from '../engine/pages.ts'
+import { copyOverlayRowsInRanges, type RowSource, rowsOrPointersWithin } from '../engine/pages.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { historyBytesOfDelete } from '../history/histories.ts'
-import type { PlannedEdit } from '../history/trim.ts'
+import type { PlannedHistoryEdit } from '../history/trim.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import { checkRecord, RecordView, rowName } from '../rows/record.ts'
@@ -41,7 +41,7 @@ export type RecordSource = {
    */
   readonly watchLog: Pick<WatchLog, 'needsCopyOf'>
   readonly storedValues: StoredValues
-  readonly readAhead: Pick<ReadAhead, 'take'>
+  readonly readAhead: Pick<ReadAhead, 'takeCachedRange'>
   readonly clock: Clock
 }
 
@@ -60,11 +60,11 @@ export type FetchedRange = {
   readonly rowNames: readonly string[]
   /**
    * Totals over the records in `rowNames`, in bytes. `keyBytes` counts their keys, and `bytes` their keys and
-   * values. `historyCost` is how much deleting them would add to the store's history.
+   * values. `historyCostBytes` is how much deleting them would add to the store's history.
    */
   readonly keyBytes: number
   readonly bytes: number
-  readonly historyCost: number
+  readonly historyCostBytes: number
   /**
    * The row names of the expired records in the range. A range delete does not hide these rows, so its
    * tombstone lists them. The list stops once it exceeds `tombstoneSurvivors`, because the tombstone then
@@ -92,7 +92,7 @@ export type FetchedRows = {
    */
   readonly records: ReadonlyMap<string, PreviousRecord>
   /** The location of each record that the command names, in order and with repetitions. */
-  readonly namedLocations: readonly RowLocation[]
+  readonly explicitKeyLocations: readonly RowLocation[]
   /**
    * The result of scanning each range of the command, in order. The map key is the object that defines the
    * range: the command, one of its operations, or a script's listing.
@@ -100,7 +100,7 @@ export type FetchedRows = {
   readonly ranges: ReadonlyMap<object, FetchedRange>
   readonly hiddenRows?: Readonly<HiddenRows> | undefined
   /** For a trim or a purge: the history rows that the command changes. */
-  readonly historyEdit?: PlannedEdit | undefined
+  readonly historyEdit?: PlannedHistoryEdit | undefined
 }
 
 /** The limits of a range scan. `bytes` limits the total size of the values. */
@@ -185,11 +185,11 @@ async function readRemainingRows(
 export class RecordFetch {
   /** The fetched records, by row name. */
   readonly records = new Map<string, FetchedRecord>()
-  readonly namedLocations: RowLocation[] = []
+  readonly explicitKeyLocations: RowLocation[] = []
   readonly ranges = new Map<object, FetchedRange>()
   hiddenRows: HiddenRows | undefined
   readonly #source: RecordSource
-  readonly #slice: TimeSlice
+  readonly #timeSlice: TimeSlice
   /** The locations that the command has asked for by name, including records that do not exist. */
   readonly #requestedLocations = new Map<string, RowLocation>()
   /** The total size of the rows that `records` keeps in memory, in bytes. */
@@ -204,10 +204,10 @@ export class RecordFetch {
 
   constructor(source: RecordSource) {
     this.#source = source
-    this.#slice = new TimeSlice(source.clock)
+    this.#timeSlice = new TimeSlice(source.clock)
   }
 
-  /** Reads the metadata of these records into `records`. A value becomes readable only after `allowValue`. */
+  /** Reads the metadata of these records into `records`. A value becomes readable only after `allowReadingValue`. */
   async readMetadata(locations: Iterable<RowLocation>): Promise<void> {
     const { overlay, readContext } = this.#source
     // Only metadata is wanted, but a row in LevelDB may include a large value, because the first release had
@@ -224,13 +224,13 @@ export class RecordFetch {
         const metadata = checkedMetadataOf(location.key, rowOrPointer)
         const row = metadata === undefined ? await this.#readWithValue(location.key) : rowOrPointer
         this.#addRecord(location, metadata ?? new RecordView(row), row)
-        if (this.#slice.isOverAfter(row.length)) await this.#slice.yield()
+        if (this.#timeSlice.isOverAfter(row.length)) await this.#timeSlice.yield()
       }
     }
     for (const location of locations) {
-      if (this.#slice.isOverAfter(location.key.length)) await this.#slice.yield()
+      if (this.#timeSlice.isOverAfter(location.key.length)) await this.#timeSlice.yield()
       const requestedLocation = this.#requestedLocations.get(location.name)
-      this.namedLocations.push(requestedLocation ?? location)
+      this.explicitKeyLocations.push(requestedLocation ?? location)
       if (requestedLocation !== undefined) continue
       this.#requestedLocations.set(location.name, location)
       const overlayRow = overlay.get(location.name)
@@ -238,8 +238,8 @@ export class RecordFetch {
       else if (overlayRow.value !== undefined)
         this.#addRecord(location, new RecordView(overlayRow.value), overlayRow.value)
       if (pendingLocations.length >= maxKeysPerRead) await readPendingLocations()
-      if (overlayRow?.value !== undefined && this.#slice.isOverAfter(overlayRow.value.length))
-        await this.#slice.yield()
+      if (overlayRow?.value !== undefined && this.#timeSlice.isOverAfter(overlayRow.value.length))
+        await this.#timeSlice.yield()
     }
     await readPendingLocations()
   }
@@ -248,9 +248,9 @@ export class RecordFetch {
    * Lets the command read the value of this record, if the record exists and `isNeeded` returns true for the
    * value's size.
    */
-  allowValue({ name }: RowLocation, isNeeded: (size: number) => boolean): void {
+  allowReadingValue({ name }: RowLocation, isNeeded: (size: number) => boolean): void {
     const record = this.records.get(name)
-    if (record !== undefined && isNeeded(record.size)) record.isReadable = true
+    if (record !== undefined && isNeeded(record.size)) record.mayReadValue = true
   }
 
   /**
@@ -260,33 +260,33 @@ export class RecordFetch {
    */
   async prefetch(locations: Iterable<RowLocation | undefined>, maxBytes: number): Promise<void> {
     const { thresholds } = this.#source.readContext
-    const wantedRecords = new Map<FetchedRecord, RowLocation>()
-    let wantedBytes = 0
-    const readWantedRecords = async (): Promise<void> => {
-      const keys = Array.from(wantedRecords.values(), ({ key }) => key)
+    const recordsToPrefetch = new Map<FetchedRecord, RowLocation>()
+    let bytesToPrefetch = 0
+    const readRecordsToPrefetch = async (): Promise<void> => {
+      const keys = Array.from(recordsToPrefetch.values(), ({ key }) => key)
       const rows = await readRows(keys, this.#source)
-      for (const [at, [record, { key }]] of [...wantedRecords].entries()) {
+      for (const [at, [record, { key }]] of [...recordsToPrefetch].entries()) {
         const row = rows[at]
         if (row !== undefined) this.#keepRowOrHash(record, key, checkRecord(key, row))
-        if (this.#slice.isOverAfter(record.size)) await this.#slice.yield()
+        if (this.#timeSlice.isOverAfter(record.size)) await this.#timeSlice.yield()
       }
-      wantedRecords.clear()
-      wantedBytes = 0
+      recordsToPrefetch.clear()
+      bytesToPrefetch = 0
     }
     let remainingBytes = maxBytes
     for (const location of locations) {
-      if (this.#slice.isOverAfter(0)) await this.#slice.yield()
+      if (this.#timeSlice.isOverAfter(0)) await this.#timeSlice.yield()
       if (location === undefined) continue
       const record = this.records.get(location.name)
-      if (record === undefined || record.rowOrHash !== undefined || wantedRecords.has(record)) continue
-      if (record.size > remainingBytes || (record.hash !== undefined && !record.isReadable)) continue
+      if (record === undefined || record.rowOrHash !== undefined || recordsToPrefetch.has(record)) continue
+      if (record.size > remainingBytes || (record.hash !== undefined && !record.mayReadValue)) continue
       remainingBytes -= record.size
-      wantedRecords.set(record, location)
-      wantedBytes += record.size
-      if (wantedRecords.size >= thresholds.readKeys || wantedBytes >= thresholds.readBytes)
-        await readWantedRecords()
+      recordsToPrefetch.set(record, location)
+      bytesToPrefetch += record.size
+      if (recordsToPrefetch.size >= thresholds.readKeys || bytesToPrefetch >= thresholds.readBytes)
+        await readRecordsToPrefetch()
     }
-    await readWantedRecords()
+    await readRecordsToPrefetch()
   }
 
   /**
@@ -303,7 +303,7 @@ export class RecordFetch {
     needsMetadata: (name: string) => boolean = () => false,
   ): Promise<void> {
     const { expiryCutoff, thresholds } = this.#source.readContext
-    this.#readAheadResult ??= await this.#source.readAhead.take(ranges[0]?.[1])
+    this.#readAheadResult ??= await this.#source.readAhead.takeCachedRange(ranges[0]?.[1])
     const allBounds = ranges.flatMap(([, bounds]) => bounds ?? [])
     const source = this.#rowSourceForRanges(allBounds)
     // A row can be found twice only if ranges overlap. So only then are the names collected in a set, because
@@ -314,7 +314,7 @@ export class RecordFetch {
     for (const [rangeDefinition, bounds] of ranges) {
       const rowNames: string[] = []
       const expiredRowNames: string[] = []
-      const range = { locations: [] as RowLocation[], keyBytes: 0, bytes: 0, historyCost: 0 }
+      const range = { locations: [] as RowLocation[], keyBytes: 0, bytes: 0, historyCostBytes: 0 }
       const visitRecord: RecordVisitor = (location, metadata, row) => {
         const { name } = location
         const keySize = keySizeOfRecord(name)
@@ -336,7 +336,7 @@ export class RecordFetch {
           rowNames.push(name)
           range.keyBytes += keySize
           range.bytes += keySize + metadata.size
-          range.historyCost += historyBytesOfDelete(keySize, metadata)
+          range.historyCostBytes += historyBytesOfDelete(keySize, metadata)
         }
         return true
       }
@@ -348,7 +348,7 @@ export class RecordFetch {
   }
 
   /** Whether `readMetadata` was asked for the record with this row name. */
-  isNamed(name: string): boolean {
+  wasRequestedByKey(name: string): boolean {
     return this.#requestedLocations.size > 0 && this.#requestedLocations.has(name)
   }
 
@@ -383,7 +383,7 @@ export class RecordFetch {
   }
 
   #rowSourceForRanges(ranges: readonly RecordRange[]): RowSource {
-    return { database: this.#source.database, overlay: extractOverlayRanges(this.#source.overlay, ranges) }
+    return { database: this.#source.database, overlay: copyOverlayRowsInRanges(this.#source.overlay, ranges) }
   }
 
   /**
@@ -424,7 +424,7 @@ export class RecordFetch {
     if (isComplete) endHiddenRange(to)
     if (newHiddenRanges.length > 0)
       this.#hiddenRanges = unionOfRanges(newHiddenRanges.concat(this.#hiddenRanges))
-    if (this.#slice.isOverAfter(this.#hiddenRanges.length)) await this.#slice.yield()
+    if (this.#timeSlice.isOverAfter(this.#hiddenRanges.length)) await this.#timeSlice.yield()
     return isComplete
   }
 
@@ -439,14 +439,15 @@ export class RecordFetch {
       for (const record of cachedRecords) {
         const metadata = record.metadata ?? this.#source.storedValues.readRecordSync(record)
         if (metadata !== undefined && !visitRecord(record, metadata)) return false
-        if (this.#slice.isOverAfter(record.name.length + (metadata?.size ?? 0))) await this.#slice.yield()
+        if (this.#timeSlice.isOverAfter(record.name.length + (metadata?.size ?? 0)))
+          await this.#timeSlice.yield()
       }
       for await (const page of rowsOrPointersWithin(source, unreadRanges)) {
         for (const { key, value: rowOrPointer } of page) {
           const metadata = checkedMetadataOf(key, rowOrPointer)
           const row = metadata === undefined ? await this.#readWithValue(key) : rowOrPointer
           if (!visitRecord({ key, name: rowName(key) }, metadata ?? new RecordView(row), row)) return false
-          if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.yield()
+          if (this.#timeSlice.isOverAfter(key.length + row.length)) await this.#timeSlice.yield()
         }
       }
     }
@@ -489,7 +490,7 @@ export class RecordFetch {
    * Keeps the row in memory if it may be needed and fits. Otherwise keeps only the row's hash, which is
    * enough to update the digest when the row is replaced.
    */
-  #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
+  #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.mayReadValue): void {
     const { watchLog, storedValues } = this.#source
     const isRetained =
       (mayBeRead || watchLog.needsCopyOf(record)) &&

@@ -27,7 +27,7 @@ import { isPointer, pointedRowSize } from '../values/value-pointer.ts'
 /** The location of a record's row, and the record's store. */
 export type LocatedKey = RowLocation & { readonly store: OpenStore }
 
-export type Step =
+export type ApplyStep =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }
   /** Marks the start of the commands in an entry that one node has received from its clients. */
   | { readonly type: 'origin'; readonly batch: Omit<CommandBatch, 'commands'> }
@@ -81,20 +81,20 @@ const fetchLimitAfterLargeValues = { bytes: 16 * 1024 * 1024, groups: 256 } as c
  * several times the size of the live data.
  */
 export class FetchSizeLimiter {
-  #limitedGroupsLeft = 0
+  #groupsLeftWithSizeLimit = 0
 
   get maxBytes(): number {
-    return this.#limitedGroupsLeft > 0 ? fetchLimitAfterLargeValues.bytes : Number.POSITIVE_INFINITY
+    return this.#groupsLeftWithSizeLimit > 0 ? fetchLimitAfterLargeValues.bytes : Number.POSITIVE_INFINITY
   }
 
   /** Called with the fetched rows of each group, to adjust the bound for the next groups. */
   recordFetch(rows: Iterable<Uint8Array | undefined>): void {
     let bytes = 0
     for (const row of rows) bytes += row?.length ?? 0
-    this.#limitedGroupsLeft =
+    this.#groupsLeftWithSizeLimit =
       2 * bytes > fetchLimitAfterLargeValues.bytes
         ? fetchLimitAfterLargeValues.groups
-        : Math.max(0, this.#limitedGroupsLeft - 1)
+        : Math.max(0, this.#groupsLeftWithSizeLimit - 1)
   }
 }
 
@@ -125,7 +125,7 @@ export type ReadContext = {
  * exempt from the team and cluster limits. Otherwise tokens that have exhausted these limits would also block
  * the admin who wants to revoke them.
  */
-export function clientOf(token: Token, { commandVersion }: ReadContext): WriteSender {
+export function writeSenderOf(token: Token, { commandVersion }: ReadContext): WriteSender {
   const isSubjectToTeamLimits = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
   return {
     owner: ownerOf(token, commandVersion),
@@ -154,7 +154,10 @@ export function* locationsOfWriteSet(
  * Estimates the work of a step as the number of bytes that it handles. The result is infinite for a command
  * that needs its own fetch.
  */
-export function estimateWorkBytes(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
+export function estimateWorkBytes(
+  step: ApplyStep,
+  rows: ReadonlyMap<string, Uint8Array | undefined>,
+): number {
   if (step.type !== 'command') return 0
   if (step.needsOwnFetch) return Number.POSITIVE_INFINITY
   if (step.writeSetLocations !== undefined)
@@ -176,12 +179,12 @@ export function* splitIntoFetchGroups(
   entries: readonly Entry[],
   readContext: ReadContext,
   sizeLimiter: FetchSizeLimiter = new FetchSizeLimiter(),
-): Generator<readonly Step[], void> {
+): Generator<readonly ApplyStep[], void> {
   const { stores, clusterMaxValueBytes, thresholds } = readContext
-  let steps: Step[] = []
+  let steps: ApplyStep[] = []
   let groupKeyCount = 0
   let bytes = 0
-  const takeGroup = (): readonly Step[] => {
+  const takeGroup = (): readonly ApplyStep[] => {
     const group = steps
     steps = []
     groupKeyCount = 0
@@ -205,13 +208,15 @@ export function* splitIntoFetchGroups(
         // A group's size is estimated from the largest values that its keys can have. That estimate is
         // skipped if all stored data together is below `maxBytes`, because then no group can exceed the
         // limit.
-        const commandMaxBytes = stores.bytes > maxBytes ? maxValueBytesOf(step, clusterMaxValueBytes) : 0
+        const maxFetchedBytesOfCommand =
+          stores.bytes > maxBytes ? maxValueBytesOf(step, clusterMaxValueBytes) : 0
         const isGroupFull =
-          groupKeyCount > 0 && (groupKeyCount >= thresholds.groupKeys || bytes + commandMaxBytes > maxBytes)
+          groupKeyCount > 0 &&
+          (groupKeyCount >= thresholds.groupKeys || bytes + maxFetchedBytesOfCommand > maxBytes)
         if (isGroupFull || (step.needsOwnFetch && steps.length > 0)) yield takeGroup()
         steps.push(step)
         groupKeyCount += (step.writeSetLocations?.length || 1) + (step.idempotencyRow === undefined ? 0 : 1)
-        bytes += commandMaxBytes
+        bytes += maxFetchedBytesOfCommand
         const raisesCommandVersion =
           step.version > readContext.commandVersion && supports(step.version, 'versionedRules')
         if (
@@ -236,7 +241,7 @@ export function* splitIntoFetchGroups(
 function* groupsForExpiredLeases(
   { index: entryIndex }: Entry,
   { leases, expiryCutoff }: ReadContext,
-): Generator<readonly Step[], void> {
+): Generator<readonly ApplyStep[], void> {
   for (const lease of leases.expiredLeases(expiryCutoff)) {
     const command = { type: 'expire', records: leases.recordsOf(lease), tokens: [] } as const
     yield [{ ...leaseExpiryStepDefaults, entryIndex, command, leaseToEnd: lease }]

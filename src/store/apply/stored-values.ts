@@ -30,7 +30,7 @@ type StoredValuesOptions = {
   readonly database: Pick<StateLevel, 'getSync' | 'stored'>
   readonly overlay: Pick<Overlay, 'getIgnoringPendingChanges' | 'unflushedValueOf'>
   /** How many more bytes may wait in memory for the next batch. */
-  readonly freeBytes: () => number
+  readonly freeOverlayBytes: () => number
   /** Called with the error of a failed read. Returns the error to throw. */
   readonly onError: (error: unknown) => unknown
 }
@@ -86,7 +86,7 @@ export class FetchedRecord {
    * Whether the command may read the value. The flag can decide the command's outcome, and every member must
    * reach the same outcome. So it must not depend on whether this node happens to have the value in memory.
    */
-  isReadable = false
+  mayReadValue = false
   /** The row, or only its hash if the row was read but not kept in memory. */
   rowOrHash: Uint8Array | RowHash | undefined
   /**
@@ -116,7 +116,7 @@ export class FetchedRecord {
   }
 
   get value(): Uint8Array | undefined {
-    if (!this.isReadable) return undefined
+    if (!this.mayReadValue) return undefined
     const { rowOrHash } = this
     return readRecord(
       rowOrHash instanceof Uint8Array
@@ -146,7 +146,7 @@ export class StoredValues {
    * keeps.
    */
   fitsInMemory(bytes: number, retainedBytes = 0): boolean {
-    return bytes < minDeferredBytes || retainedBytes + bytes <= this.#options.freeBytes()
+    return bytes < minDeferredBytes || retainedBytes + bytes <= this.#options.freeOverlayBytes()
   }
 
   /**

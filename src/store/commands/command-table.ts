@@ -28,11 +28,11 @@ import {
   fieldsOf,
   flattened,
   isCount,
-  type Layout,
   listOf,
   optional,
   type Shape,
   sinceFeature,
+  type TupleLayout,
   text,
   tuple,
   withCheck,
@@ -500,7 +500,7 @@ function defineKeyCommand<Type extends KeyCommand['type']>(
  * are the token, the command's own fields, and `requestId` or null.
  */
 function shapeOfRetryableCommand<C extends { readonly token: string; readonly requestId?: RequestId }>(
-  operationFields: NoInfer<Layout<Omit<C, 'token' | 'requestId'>>>,
+  operationFields: NoInfer<TupleLayout<Omit<C, 'token' | 'requestId'>>>,
 ): Shape<C, Fields> {
-  return tuple<C>({ token: text, ...operationFields, requestId: optional(parts.requestId) } as Layout<C>)
+  return tuple<C>({ token: text, ...operationFields, requestId: optional(parts.requestId) } as TupleLayout<C>)
 }

@@ -91,11 +91,11 @@ function isUint32(item: unknown): item is number {
 
 /**
  * Returns the size in bytes of a MessagePack type byte followed by a length or number. A value below
- * `inlineLimit` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length takes at
+ * `limitWithinTypeByte` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length takes at
  * least 16 bits.
  */
-function typeAndLengthSize(length: number, inlineLimit: number, has8BitFormat: boolean): number {
-  if (length < inlineLimit) return 1
+function typeAndLengthSize(length: number, limitWithinTypeByte: number, has8BitFormat: boolean): number {
+  if (length < limitWithinTypeByte) return 1
   return length < 0x100 && has8BitFormat ? 2 : length < 0x10000 ? 3 : 5
 }
 

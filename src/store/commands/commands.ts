@@ -119,7 +119,7 @@ export function isGarbageCollection(bytes: Uint8Array): boolean {
 }
 
 /** Whether an encoded command is an `evaluate`. */
-export function isEvaluate(bytes: Uint8Array): boolean {
+export function isEvaluateCommand(bytes: Uint8Array): boolean {
   return commandTypeOf(bytes) === 'evaluate'
 }
 

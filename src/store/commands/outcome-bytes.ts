@@ -15,50 +15,53 @@
 import assert from 'node:assert/strict'
 import { isErrorCode } from '../../protocol/errors.ts'
 import type { ByteReader } from '../../runtime/byte-reader.ts'
-import { type RememberedResult, type ResultLayout, resultLayouts } from '../model/operations.ts'
+import { type ResultKeptForRetries, type ResultLayout, resultLayouts } from '../model/operations.ts'
 import { type OperationResult, type Outcome, refusedFields } from '../model/outcomes.ts'
 import { maxRememberedReplyBytes } from '../model/scripts.ts'
 import type { Layout } from '../rows/layout.ts'
 
-type OutcomeOrResult = Outcome | RememberedResult
+type OutcomeOrResult = Outcome | ResultKeptForRetries
 type RefusedOutcome = Extract<Outcome, { type: 'refused' }>
 
 /**
- * Describes how one type of outcome is encoded. `bytesField` is the name of the outcome's byte field, if that
+ * Describes how one type of outcome is encoded. `bodyFieldName` is the name of the outcome's byte field, if that
  * field is stored as the body.
  */
-type OutcomeLayout = ResultLayout & { readonly bytesField?: string }
+type OutcomeLayout = ResultLayout & { readonly bodyFieldName?: string }
 
-const layouts: Readonly<Record<OutcomeOrResult['type'], OutcomeLayout>> = {
+const layoutByOutcomeType: Readonly<Record<OutcomeOrResult['type'], OutcomeLayout>> = {
   ...resultLayouts,
-  refused: { kind: 3, optionalFields: ['revision', 'limit', 'field', 'index'] },
-  sessionOpened: { kind: 4 },
-  transaction: { kind: 8, booleanFields: ['succeeded'], revisionRule: 'always' },
-  storeCreated: { kind: 9 },
-  storeUpdated: { kind: 19 },
-  storeDropped: { kind: 10 },
-  tokenMinted: { kind: 11 },
-  tokenRevoked: { kind: 12 },
-  tokenRotated: { kind: 13, numericField: ['expires', 'expiry'] },
-  tokenUpdated: { kind: 24, numericField: ['expires', 'expiry'] },
-  loggedIn: { kind: 25, numericField: ['expires', 'uint48'] },
-  appRemoved: { kind: 14 },
-  done: { kind: 15 },
-  restored: { kind: 16, revisionRule: 'always' },
-  committed: { kind: 17, optionalFields: ['reply'], bytesField: 'reply', revisionRule: 'always' },
-  leaseGranted: { kind: 20, optionalFields: ['lease'], bytesField: 'lease' },
-  leaseRenewed: { kind: 21, numericField: ['expires', 'uint48'] },
-  leaseRevoked: { kind: 22, numericField: ['deleted', 'uint32'], revisionRule: 'always' },
-  purged: { kind: 23, numericField: ['purged', 'uint32'], revisionRule: 'always' },
-  conflict: { kind: 18, optionalFields: ['key'], bytesField: 'key' },
+  refused: { typeCode: 3, optionalFields: ['revision', 'limit', 'field', 'index'] },
+  sessionOpened: { typeCode: 4 },
+  transaction: { typeCode: 8, booleanFields: ['succeeded'], revisionRule: 'always' },
+  storeCreated: { typeCode: 9 },
+  storeUpdated: { typeCode: 19 },
+  storeDropped: { typeCode: 10 },
+  tokenMinted: { typeCode: 11 },
+  tokenRevoked: { typeCode: 12 },
+  tokenRotated: { typeCode: 13, numericField: ['expires', 'expiry'] },
+  tokenUpdated: { typeCode: 24, numericField: ['expires', 'expiry'] },
+  loggedIn: { typeCode: 25, numericField: ['expires', 'uint48'] },
+  appRemoved: { typeCode: 14 },
+  done: { typeCode: 15 },
+  restored: { typeCode: 16, revisionRule: 'always' },
+  committed: { typeCode: 17, optionalFields: ['reply'], bodyFieldName: 'reply', revisionRule: 'always' },
+  leaseGranted: { typeCode: 20, optionalFields: ['lease'], bodyFieldName: 'lease' },
+  leaseRenewed: { typeCode: 21, numericField: ['expires', 'uint48'] },
+  leaseRevoked: { typeCode: 22, numericField: ['deleted', 'uint32'], revisionRule: 'always' },
+  purged: { typeCode: 23, numericField: ['purged', 'uint32'], revisionRule: 'always' },
+  conflict: { typeCode: 18, optionalFields: ['key'], bodyFieldName: 'key' },
 }
 
 const layoutsByKind = new Map(
-  Object.entries(layouts).map(([type, layout]) => [layout.kind, { type, layout }]),
+  Object.entries(layoutByOutcomeType).map(([type, layout]) => [layout.typeCode, { type, layout }]),
 )
-assert(layoutsByKind.size === Object.keys(layouts).length, 'Every outcome must have a kind of its own')
+assert(
+  layoutsByKind.size === Object.keys(layoutByOutcomeType).length,
+  'Every outcome must have a kind of its own',
+)
 
-const numberSizes = { int64: 8, uint32: 4, uint48: 6, expiry: 6 } as const
+const bytesByNumberFormat = { int64: 8, uint32: 4, uint48: 6, expiry: 6 } as const
 
 /**
  * The lowest flag bit stores the outcome's `replayed` field. The boolean or optional fields of the outcome's
@@ -82,7 +85,7 @@ export function outcomeToKeepForRetries(outcome: Outcome): Outcome {
   return { ...outcome, results: outcome.results.map(withoutItem), replayed: true }
 }
 
-function withoutItem(result: OperationResult): RememberedResult {
+function withoutItem(result: OperationResult): ResultKeptForRetries {
   if (!('item' in result)) return result
   return { type: 'recalled', found: result.item !== undefined, revision: result.item?.revision ?? 0 }
 }
@@ -99,9 +102,9 @@ function bodySize(outcomeOrResult: OutcomeOrResult): number {
   }
   if (outcomeOrResult.type === 'transaction')
     return outcomeOrResult.results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
-  const { numericField, bytesField } = layouts[outcomeOrResult.type]
-  if (numericField !== undefined) return numberSizes[numericField[1]]
-  const body = bytesField && fieldOf(outcomeOrResult, bytesField)
+  const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
+  if (numericField !== undefined) return bytesByNumberFormat[numericField[1]]
+  const body = bodyFieldName && fieldOf(outcomeOrResult, bodyFieldName)
   return body instanceof Uint8Array ? 2 + body.length : 0
 }
 
@@ -112,14 +115,14 @@ function writeOutcome(row: Buffer, start: number, outcome: Outcome): number {
 }
 
 function writeHeader(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number): number {
-  const { kind, booleanFields, optionalFields } = layouts[outcomeOrResult.type]
+  const { typeCode, booleanFields, optionalFields } = layoutByOutcomeType[outcomeOrResult.type]
   let flagBits = 'replayed' in outcomeOrResult && outcomeOrResult.replayed === true ? replayedFlag : 0
   let flagBit = replayedFlag
   for (const name of booleanFields ?? optionalFields ?? []) {
     flagBit <<= 1
     if ((fieldOf(outcomeOrResult, name) ?? false) !== false) flagBits |= flagBit
   }
-  return row.writeUInt8(flagBits, row.writeUInt8(kind, start))
+  return row.writeUInt8(flagBits, row.writeUInt8(typeCode, start))
 }
 
 function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number): number {
@@ -130,14 +133,14 @@ function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number)
       at = writeBody(row, result, writeHeader(row, result, at))
     return at
   }
-  const { numericField, bytesField } = layouts[outcomeOrResult.type]
+  const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
   if (numericField !== undefined) {
     const value = fieldOf(outcomeOrResult, numericField[0]) ?? 0
     return typeof value === 'bigint'
       ? row.writeBigInt64BE(value, start)
-      : row.writeUIntBE(Number(value), start, numberSizes[numericField[1]])
+      : row.writeUIntBE(Number(value), start, bytesByNumberFormat[numericField[1]])
   }
-  const body = bytesField && fieldOf(outcomeOrResult, bytesField)
+  const body = bodyFieldName && fieldOf(outcomeOrResult, bodyFieldName)
   if (!(body instanceof Uint8Array)) return start
   row.set(body, row.writeUInt16BE(body.length, start))
   return start + 2 + body.length
@@ -213,11 +216,12 @@ function readFields(source: ByteReader, transactionRevision: number | undefined)
   for (const name of layout.booleanFields ?? []) fields[name] = hasFlag(name)
   if (layout.numericField !== undefined) {
     const [name, format] = layout.numericField
-    const value = format === 'int64' ? source.take(8).readBigInt64BE() : source.uint(numberSizes[format])
+    const value =
+      format === 'int64' ? source.take(8).readBigInt64BE() : source.uint(bytesByNumberFormat[format])
     if (format !== 'expiry' || value !== 0) fields[name] = value
   }
-  if (layout.bytesField !== undefined && hasFlag(layout.bytesField))
-    fields[layout.bytesField] = Buffer.from(source.take(source.uint(2)))
+  if (layout.bodyFieldName !== undefined && hasFlag(layout.bodyFieldName))
+    fields[layout.bodyFieldName] = Buffer.from(source.take(source.uint(2)))
   if (type === 'transaction')
     fields['results'] = Array.from({ length: source.uint(2) }, () => readFields(source, revision))
   if ((flagBits & replayedFlag) !== 0) fields['replayed'] = true

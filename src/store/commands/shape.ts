@@ -19,7 +19,7 @@ export type Shape<Value, Packed = unknown> = {
 }
 
 /** The shape of each field of an object, in the order of the encoded array. */
-export type Layout<Value> = { readonly [Name in keyof Value]-?: FieldShape<Value[Name]> }
+export type TupleLayout<Value> = { readonly [Name in keyof Value]-?: FieldShape<Value[Name]> }
 
 type FieldShape<Value> = Shape<Value> & { readonly firstVersion?: number; readonly isFlattened?: true }
 
@@ -27,10 +27,10 @@ type FieldShape<Value> = Shape<Value> & { readonly firstVersion?: number; readon
  * Decides whether an encoded array has an acceptable length. `expected` is the number of fields in the
  * layout.
  */
-type LengthRule = (fields: Fields, expected: number) => boolean
+type FieldCountCheck = (fields: Fields, expected: number) => boolean
 
-const exactLength: LengthRule = (fields, expected) => fields.length === expected
-export const anyLength: LengthRule = () => true
+const exactLength: FieldCountCheck = (fields, expected) => fields.length === expected
+export const anyLength: FieldCountCheck = () => true
 
 /** The shape of a value that is encoded unchanged, and only checked when it is decoded. */
 export function checkedShape<Value>(
@@ -135,7 +135,10 @@ export function flattened<Value>(shape: Shape<Value, Fields>): FieldShape<Value>
  * The shape of an object that is encoded as the array of its fields. A field that decodes to undefined is
  * omitted from the object.
  */
-export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLength): Shape<Value, Fields> {
+export function tuple<Value>(
+  layout: NoInfer<TupleLayout<Value>>,
+  hasLength = exactLength,
+): Shape<Value, Fields> {
   const allFieldShapes = Object.entries<FieldShape<unknown>>(layout).map(([name, shape]) => ({
     name: name as keyof Value,
     shape,
@@ -179,7 +182,7 @@ export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLe
  */
 export function variants<Union extends { readonly type: string }>(
   fieldShapes: {
-    readonly [Variant in Union as Variant['type']]: readonly [number, Layout<Omit<Variant, 'type'>>]
+    readonly [Variant in Union as Variant['type']]: readonly [number, TupleLayout<Omit<Variant, 'type'>>]
   },
   hasLength = exactLength,
 ): Shape<Union> {

@@ -22,22 +22,22 @@ export function readWriteSetFields(
   const token = headerCursor.readText()
   const store = headerCursor.readText()
   const validatingCursor = new FieldCursor(bytes, headerCursor.offset, end, true)
-  const expectations = readParts(validatingCursor, readExpectation)
-  const steps: EncodedWriteSetList<ScriptWrite>[] = []
+  const expectations = readExpectationsOrWrites(validatingCursor, readExpectation)
+  const writesPerRevision: EncodedWriteSetList<ScriptWrite>[] = []
   for (
     let itemsLeft = validatingCursor.readArrayLength();
     itemsLeft > 0 && validatingCursor.isValid;
     itemsLeft--
   )
-    steps.push(readParts(validatingCursor, readScriptWrite))
+    writesPerRevision.push(readExpectationsOrWrites(validatingCursor, readScriptWrite))
   const replyCursor = validatingCursor.cloneForDecodingFrom(validatingCursor.offset)
   const reply = replyCursor.readBytes()
   return headerCursor.isValid && validatingCursor.isValid && replyCursor.isValid && replyCursor.offset === end
-    ? [token, store, expectations, steps, reply]
+    ? [token, store, expectations, writesPerRevision, reply]
     : undefined
 }
 
-function readParts<Part extends Expectation | ScriptWrite>(
+function readExpectationsOrWrites<Part extends Expectation | ScriptWrite>(
   validatingCursor: FieldCursor,
   readPart: (cursor: FieldCursor) => Part,
 ): EncodedWriteSetList<Part> {

@@ -7,10 +7,10 @@ import { type Disk, hasCode, ignoreMissing, isDiskFull } from './disk.ts'
 
 const writeStepBytes = 1024 * 1024
 
-export class Reserve {
+export class DiskSpaceReserve {
   readonly #disk: Disk
   readonly #path: string
-  readonly #bytes: number
+  readonly #reservedBytes: number
   #isAllocated = false
   /** Serializes `allocate` and `release`. */
   readonly #mutex = new Mutex()
@@ -18,7 +18,7 @@ export class Reserve {
   constructor(options: { readonly disk: Disk; readonly path: string; readonly bytes: number }) {
     this.#disk = options.disk
     this.#path = options.path
-    this.#bytes = options.bytes
+    this.#reservedBytes = options.bytes
   }
 
   /**
@@ -43,14 +43,18 @@ export class Reserve {
   }
 
   async #allocate(): Promise<boolean> {
-    const zeros = Buffer.alloc(Math.min(writeStepBytes, this.#bytes))
+    const zeros = Buffer.alloc(Math.min(writeStepBytes, this.#reservedBytes))
     const file =
       (await this.#disk.open(this.#path, { access: 'write' }).catch(ignoreMissing)) ??
       (await this.#disk.open(this.#path, { access: 'create' }))
     try {
       // Start at the current size, because a crash or a full disk may have left a shorter file.
-      for (let writeOffset = await file.size(); writeOffset < this.#bytes; writeOffset += zeros.length) {
-        await file.write(writeOffset, zeros.subarray(0, this.#bytes - writeOffset))
+      for (
+        let writeOffset = await file.size();
+        writeOffset < this.#reservedBytes;
+        writeOffset += zeros.length
+      ) {
+        await file.write(writeOffset, zeros.subarray(0, this.#reservedBytes - writeOffset))
         // Sync after each MiB. A single sync of the whole file would occupy the disk for long, and delay the
         // syncs of the Raft log.
         await file.sync()

@@ -12,7 +12,7 @@ export class ByteRing {
   /** The memory of the ring, in equal blocks. Each block is allocated at its first write. */
   readonly #blocks: Buffer[] = []
   readonly #capacityBytes: number
-  #end = 0
+  #endPosition = 0
 
   constructor(options: { readonly blocks: number; readonly blockBytes: number }) {
     this.maxWriteBytes = options.blockBytes
@@ -24,21 +24,22 @@ export class ByteRing {
    * wraps around. It includes the bytes that were left unused at the end of a block.
    */
   get endPosition(): number {
-    return this.#end
+    return this.#endPosition
   }
 
   /** The oldest position that has not been overwritten. */
   get oldestPosition(): number {
-    return this.#end - this.#capacityBytes
+    return this.#endPosition - this.#capacityBytes
   }
 
   /** Copies the bytes into the ring, and returns their position. */
   write(bytes: Uint8Array): number {
     assert(bytes.length <= this.maxWriteBytes, 'A write must fit into one block of the ring')
-    const freeBytesInBlock = this.maxWriteBytes - (this.#end % this.maxWriteBytes)
-    const position = bytes.length <= freeBytesInBlock ? this.#end : this.#end + freeBytesInBlock
+    const freeBytesInBlock = this.maxWriteBytes - (this.#endPosition % this.maxWriteBytes)
+    const position =
+      bytes.length <= freeBytesInBlock ? this.#endPosition : this.#endPosition + freeBytesInBlock
     this.#blockAt(position).set(bytes, position % this.maxWriteBytes)
-    this.#end = position + bytes.length
+    this.#endPosition = position + bytes.length
     return position
   }
 

@@ -48,7 +48,7 @@ export class RowSum {
  */
 export class RowWriter {
   readonly #overlay = new Overlay()
-  readonly #sum: RowSum
+  readonly #rowHashSum: RowSum
   /**
    * The current hash of each row of the tables that are kept in memory, such as stores and tokens, by row
    * name. A write of such a row subtracts this hash from the sum. Each hash is packed into a string to save
@@ -57,7 +57,7 @@ export class RowWriter {
   readonly #hashesOfInMemoryRows = new Map<string, string>()
 
   constructor(sum: string) {
-    this.#sum = new RowSum(sum)
+    this.#rowHashSum = new RowSum(sum)
   }
 
   /**
@@ -70,7 +70,7 @@ export class RowWriter {
 
   /** The current sum of all row hashes, as 32 hex digits. */
   get sum(): string {
-    return this.#sum.hex
+    return this.#rowHashSum.hex
   }
 
   /**
@@ -93,7 +93,7 @@ export class RowWriter {
   ): RowHash | undefined {
     const isValueInMemory = row === undefined || row instanceof Uint8Array
     const hash = isValueInMemory ? row && hashRow(key, row) : row.hash
-    if (hash !== undefined) this.#sum.add(hash)
+    if (hash !== undefined) this.#rowHashSum.add(hash)
     const replacedBytes =
       previousRowOrHash === undefined
         ? 0
@@ -111,34 +111,34 @@ export class RowWriter {
       previousInOverlay === undefined
         ? previousRowOrHash && asHash(key, previousRowOrHash)
         : previousInOverlay.hash
-    if (previousHash !== undefined) this.#sum.remove(previousHash)
+    if (previousHash !== undefined) this.#rowHashSum.remove(previousHash)
     return previousHash
   }
 
   /** Adds a row that does not exist yet. The row is not cached, because it will not be read soon. */
   add(name: string, value: Uint8Array | DeferredRow, hash: RowHash): void {
     this.#overlay.put(name, value, hash, false, 0)
-    this.#sum.add(hash)
+    this.#rowHashSum.add(hash)
   }
 
   /** Deletes a row that the caller has not fetched. `previousRowOrHash` is the row's hash. */
   remove(name: string, previousRowOrHash: RowHash): void {
     this.#overlay.put(name, undefined, undefined, false)
-    this.#sum.remove(previousRowOrHash)
+    this.#rowHashSum.remove(previousRowOrHash)
   }
 
   /** Writes or deletes a row of an in-memory table. */
   writeTableRow(row: Row): void {
     const name = rowName(asBuffer(row.key))
     const previousHash = this.#hashesOfInMemoryRows.get(name)
-    if (previousHash !== undefined) this.#sum.remove(unpackHash(previousHash))
+    if (previousHash !== undefined) this.#rowHashSum.remove(unpackHash(previousHash))
     const hash = row.value === undefined ? undefined : hashRow(row.key, row.value)
     this.#overlay.put(name, row.value, hash, false)
     if (hash === undefined) {
       this.#hashesOfInMemoryRows.delete(name)
     } else {
       this.#hashesOfInMemoryRows.set(name, packHash(hash))
-      this.#sum.add(hash)
+      this.#rowHashSum.add(hash)
     }
   }
 }

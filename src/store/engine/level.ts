@@ -149,7 +149,7 @@ export type StateLevel = Rows & {
   close(): Promise<void>
 }
 
-type BatchLevel = Pick<StateLevel, 'lock'> & {
+type BatchWritableLevel = Pick<StateLevel, 'lock'> & {
   batch(): {
     put(key: Uint8Array, value: Uint8Array): unknown
     del(key: Uint8Array): unknown
@@ -166,7 +166,7 @@ const syncWriteOptions = { sync: true }
  * batch is written.
  */
 export async function writeRows(
-  database: BatchLevel,
+  database: BatchWritableLevel,
   rows: readonly Row[],
   clock: Clock,
   onKey?: (key: Uint8Array) => void,

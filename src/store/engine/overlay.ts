@@ -70,7 +70,7 @@ class OverlayRow {
   hashWord2 = 0
   hashWord3 = 0
   /** The approximate memory that the row takes while it is dirty, in bytes. */
-  dirtyBytes = 0
+  memoryBytesWhileDirty = 0
   /** The size of the row that this version replaces in LevelDB (`Row.replacedBytes`). */
   replacedBytes: number | undefined
   /**
@@ -95,7 +95,7 @@ class OverlayRow {
  * A group of cached rows that are evicted together: the rows of one written batch, or rows that reads have
  * cached (batch number 0). `ringPosition` is where their values begin in the ring buffer.
  */
-type CachedBatch = {
+type CachedRowGroup = {
   readonly batchNumber: number
   readonly ringPosition: number
   readonly overlayRows: OverlayRow[]
@@ -152,10 +152,10 @@ export class Overlay {
   readonly #observers = new Set<(name: string) => void>()
   readonly #ring = new ByteRing(cacheSize)
   /** The batches whose rows are cached, oldest first. Some of their rows have changed since. */
-  readonly #cachedBatches: CachedBatch[] = []
+  readonly #cachedGroups: CachedRowGroup[] = []
   #cachedRowCount = 0
   /** The number of rows that were read from LevelDB, for sampling the reads that are cached. */
-  #readCount = 0
+  #levelDbReadCount = 0
 
   /** The approximate memory of the dirty and flushing rows, in bytes. */
   get bytes(): number {
@@ -277,7 +277,7 @@ export class Overlay {
     if (this.#observers.size > 0) for (const observer of this.#observers) observer(name)
     const existingRow = this.#overlayRows.get(name)
     const overlayRow = existingRow ?? this.#addRow(name, isCacheable)
-    if (overlayRow.batchNumber === this.#nextBatchNumber) this.#dirtyBytes -= overlayRow.dirtyBytes
+    if (overlayRow.batchNumber === this.#nextBatchNumber) this.#dirtyBytes -= overlayRow.memoryBytesWhileDirty
     else {
       overlayRow.batchNumber = this.#nextBatchNumber
       overlayRow.replacedBytes = existingRow === undefined ? replacedBytes : storedBytesOf(overlayRow)
@@ -290,7 +290,7 @@ export class Overlay {
     }
     overlayRow.value = value
     overlayRow.ringPosition = -1
-    overlayRow.dirtyBytes = bytes
+    overlayRow.memoryBytesWhileDirty = bytes
     overlayRow.setHash(hash)
     return previousHash
   }
@@ -361,7 +361,7 @@ export class Overlay {
     const ringPosition = this.#ring.endPosition
     const overlayRows = rowsUnchangedSinceFlush.filter((overlayRow) => this.#cacheRow(overlayRow))
     if (overlayRows.length === 0) return
-    this.#cachedBatches.push({ batchNumber, ringPosition, overlayRows })
+    this.#cachedGroups.push({ batchNumber, ringPosition, overlayRows })
     this.#cachedRowCount += overlayRows.length
     this.#evictOldest()
   }
@@ -370,39 +370,39 @@ export class Overlay {
    * Offers the cache a row that the caller has just read from LevelDB. Only a sample of such rows is cached.
    */
   offerToCache({ key, name }: RowLocation, value: Uint8Array): void {
-    this.#readCount += 1
+    this.#levelDbReadCount += 1
     const { oneIn, maxBytes, groupSize } = readCachePolicy
-    if (this.#readCount % oneIn !== 0 || value.length > maxBytes || this.#overlayRows.has(name)) return
-    let lastCachedBatch = this.#cachedBatches.at(-1)
+    if (this.#levelDbReadCount % oneIn !== 0 || value.length > maxBytes || this.#overlayRows.has(name)) return
+    let newestGroup = this.#cachedGroups.at(-1)
     if (
-      lastCachedBatch === undefined ||
-      lastCachedBatch.batchNumber !== 0 ||
-      lastCachedBatch.overlayRows.length === groupSize
+      newestGroup === undefined ||
+      newestGroup.batchNumber !== 0 ||
+      newestGroup.overlayRows.length === groupSize
     ) {
-      lastCachedBatch = { batchNumber: 0, ringPosition: this.#ring.endPosition, overlayRows: [] }
-      this.#cachedBatches.push(lastCachedBatch)
+      newestGroup = { batchNumber: 0, ringPosition: this.#ring.endPosition, overlayRows: [] }
+      this.#cachedGroups.push(newestGroup)
     }
     const overlayRow = this.#addRow(name, true)
     overlayRow.setHash(hashRow(key, value))
     overlayRow.ringPosition = this.#ring.write(value)
     overlayRow.cachedBytes = value.length
-    lastCachedBatch.overlayRows.push(overlayRow)
+    newestGroup.overlayRows.push(overlayRow)
     this.#cachedRowCount += 1
     this.#evictOldest()
   }
 
   #evictOldest(): void {
     for (
-      let oldestBatch = this.#cachedBatches[0];
-      oldestBatch !== undefined;
-      oldestBatch = this.#cachedBatches[0]
+      let oldestGroup = this.#cachedGroups[0];
+      oldestGroup !== undefined;
+      oldestGroup = this.#cachedGroups[0]
     ) {
-      if (oldestBatch.ringPosition >= this.#ring.oldestPosition && this.#cachedRowCount <= this.maxCachedRows)
+      if (oldestGroup.ringPosition >= this.#ring.oldestPosition && this.#cachedRowCount <= this.maxCachedRows)
         break
-      this.#cachedBatches.shift()
-      this.#cachedRowCount -= oldestBatch.overlayRows.length
-      for (const overlayRow of oldestBatch.overlayRows)
-        if (overlayRow.batchNumber === oldestBatch.batchNumber) this.#overlayRows.delete(overlayRow.name)
+      this.#cachedGroups.shift()
+      this.#cachedRowCount -= oldestGroup.overlayRows.length
+      for (const overlayRow of oldestGroup.overlayRows)
+        if (overlayRow.batchNumber === oldestGroup.batchNumber) this.#overlayRows.delete(overlayRow.name)
     }
   }
 
@@ -410,7 +410,7 @@ export class Overlay {
   #cacheRow(overlayRow: OverlayRow): boolean {
     const { name, isCacheable, value } = overlayRow
     const size = value?.length ?? 0
-    // Drop the reference to the value even if the row is not cached. `#cachedBatches` may still refer to this
+    // Drop the reference to the value even if the row is not cached. `#cachedGroups` may still refer to this
     // row object, and would keep the value in memory.
     overlayRow.value = undefined
     if (!isCacheable || size > this.#ring.maxWriteBytes || value instanceof DeferredRow) {

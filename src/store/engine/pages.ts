@@ -207,7 +207,7 @@ function mergingIterator(
  * The overlay itself is unsorted, so each range would otherwise need a pass over all its rows. No command may
  * be applied while the copy is in use.
  */
-export function extractOverlayRanges(
+export function copyOverlayRowsInRanges(
   overlay: RowSource['overlay'],
   ranges: readonly RecordRange[],
 ): RowSource['overlay'] {

@@ -6,13 +6,13 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import { StateCorruptError } from '../rows/record.ts'
 import {
-  type BatchRow,
-  batchSlotsRange,
+  type BatchMarker,
+  batchNumberRowsRange,
   decodeBatch,
   decodeBatchMarker,
   encodeBatch,
   encodeBatchMarker,
-  singleVersionKey,
+  singleVersionMarkerKey,
 } from '../rows/rows.ts'
 import { classifyLevelError, failureOf, type StateFailure } from './failure.ts'
 import type { Rows, StateLevel } from './level.ts'
@@ -34,7 +34,7 @@ const batchMarkerSlotCount = 32_768
  */
 export type ExtraBatchRows = {
   readonly lastApplied: number
-  readonly meta: Row
+  readonly metaRow: Row
   readonly localRows: readonly Row[]
 }
 
@@ -56,7 +56,7 @@ type WriterOptions = {
    * Whether the state in memory already has unwritten changes when the writer is created. These changes do
    * not schedule a batch. They are written with the first batch that a later entry or a `flush` causes.
    */
-  readonly startsWithChanges?: boolean
+  readonly hasInitialUnflushedChanges?: boolean
   /** Called after each batch, once it is durable. */
   readonly onBatchDurable: () => void
   /** Called once, with the first error. */
@@ -77,7 +77,7 @@ export class StateWriter {
   readonly #options: WriterOptions
   /** The given clock, wrapped so that it counts the yields of a batch. */
   readonly #clock: Clock
-  #lastBatch: number
+  #lastBatchNumber: number
   #durableIndex: number
   /** Whether there are applied changes that no batch has taken yet. */
   #hasChanges: boolean
@@ -110,14 +110,14 @@ export class StateWriter {
       return options.clock.turn()
     }
     this.#clock = { ...options.clock, turn: countAndYield }
-    this.#lastBatch = options.lastBatchNumber
+    this.#lastBatchNumber = options.lastBatchNumber
     this.#durableIndex = options.durableIndex
-    this.#hasChanges = options.startsWithChanges ?? false
+    this.#hasChanges = options.hasInitialUnflushedChanges ?? false
   }
 
   /** The last batch in LevelDB. */
-  get lastBatch(): BatchRow {
-    return { number: this.#lastBatch, lastApplied: this.#durableIndex }
+  get lastBatch(): BatchMarker {
+    return { number: this.#lastBatchNumber, lastApplied: this.#durableIndex }
   }
 
   /** LevelDB durably contains all log entries up to this index. */
@@ -129,7 +129,7 @@ export class StateWriter {
    * A counter that changes whenever the batch in progress advances. Undefined if no batch is being written.
    */
   get batchProgress(): number | undefined {
-    return this.#isWriting ? this.#lastBatch + this.#yieldCount : undefined
+    return this.#isWriting ? this.#lastBatchNumber + this.#yieldCount : undefined
   }
 
   /** The first error. Nothing is written after it. */
@@ -207,14 +207,14 @@ export class StateWriter {
     this.#nextBatchDone = undefined
     const { database, overlay, captureExtraRows, onBatchDurable } = this.#options
     try {
-      const { lastApplied, meta, localRows: capturedRows } = captureExtraRows()
-      const batchNumber = this.#lastBatch + 1
-      const slotRow = slotRowOf({ number: batchNumber, lastApplied })
-      const localRows = [...capturedRows, singleVersionRow({ number: batchNumber, lastApplied })]
+      const { lastApplied, metaRow, localRows: capturedRows } = captureExtraRows()
+      const batchNumber = this.#lastBatchNumber + 1
+      const batchNumberRow = batchNumberRowOf({ number: batchNumber, lastApplied })
+      const localRows = [...capturedRows, singleVersionMarkerRow({ number: batchNumber, lastApplied })]
       const rows = await new TimeSlice(this.#clock).runSteps(overlay.takeDirtyRows())
-      await writeBatch(database, rows.concat(localRows, meta, slotRow), this.#clock)
+      await writeBatch(database, rows.concat(localRows, metaRow, batchNumberRow), this.#clock)
       await new TimeSlice(this.#clock).runSteps(overlay.cacheFlushedRows())
-      this.#lastBatch = batchNumber
+      this.#lastBatchNumber = batchNumber
       this.#durableIndex = lastApplied
       onBatchDurable()
     } catch (error) {
@@ -227,22 +227,22 @@ export class StateWriter {
 }
 
 /** Returns the row that records a batch's number in its slot (see `batchMarkerSlotCount`). */
-export function slotRowOf(batch: BatchRow): Row {
+export function batchNumberRowOf(batch: BatchMarker): Row {
   return encodeBatch(batch.number % batchMarkerSlotCount, batch)
 }
 
 /**
  * Returns the row that records that every batch up to this batch was written while no LevelDB snapshot was
- * open. LevelDB then cannot have kept two versions of a key (`singleVersionKey`).
+ * open. LevelDB then cannot have kept two versions of a key (`singleVersionMarkerKey`).
  */
-export function singleVersionRow(batch: BatchRow): Row {
-  return encodeBatchMarker(singleVersionKey, batch)
+export function singleVersionMarkerRow(batch: BatchMarker): Row {
+  return encodeBatchMarker(singleVersionMarkerKey, batch)
 }
 
 /** Whether the single-version marker in LevelDB has the number of this batch. */
-export async function hasSingleVersionMarker(database: StateLevel, batch: BatchRow): Promise<boolean> {
-  const row = await database.get(singleVersionKey)
-  return row !== undefined && decodeBatchMarker(singleVersionKey, row).number === batch.number
+export async function hasSingleVersionMarker(database: StateLevel, batch: BatchMarker): Promise<boolean> {
+  const row = await database.get(singleVersionMarkerKey)
+  return row !== undefined && decodeBatchMarker(singleVersionMarkerKey, row).number === batch.number
 }
 
 /**
@@ -261,10 +261,10 @@ export async function writeBatch(database: StateLevel, rows: readonly Row[], clo
  * Returns the last batch in LevelDB, or undefined if no batch was ever written. Throws `StateCorruptError` if
  * an earlier batch is missing.
  */
-export async function readLastBatch(database: Rows): Promise<BatchRow | undefined> {
+export async function readLastBatch(database: Rows): Promise<BatchMarker | undefined> {
   const batchNumberBySlot: number[] = new Array(batchMarkerSlotCount).fill(0)
-  let newestBatch: BatchRow = { number: 0, lastApplied: 0 }
-  for await (const [key, value] of database.iterator(batchSlotsRange)) {
+  let newestBatch: BatchMarker = { number: 0, lastApplied: 0 }
+  for await (const [key, value] of database.iterator(batchNumberRowsRange)) {
     const batch = decodeBatch(key, value)
     batchNumberBySlot[batch.slot] = batch.number
     if (batch.number > newestBatch.number) newestBatch = batch

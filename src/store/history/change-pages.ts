@@ -25,7 +25,7 @@ import {
   type FoundChange,
   type HistoryView,
   type HistoryViewRunner,
-  maxPageCost,
+  maxReadCostPerPage,
   missingRowError,
   purgedError,
 } from './history-view.ts'
@@ -89,7 +89,12 @@ export async function readChanges(
     changes.push(...page.changes)
     for (const change of page.changes) bytesLeft -= bytesOf(change)
     after = page.next
-    if (after === undefined || changes.length >= query.limit || bytesLeft < 0 || totalReadCost >= maxPageCost)
+    if (
+      after === undefined ||
+      changes.length >= query.limit ||
+      bytesLeft < 0 ||
+      totalReadCost >= maxReadCostPerPage
+    )
       return { ...page, changes }
   }
 }
@@ -381,11 +386,11 @@ async function matchingEvents(
     for (const event of reverse ? chunk.reverse() : chunk) {
       if (comparePositions(event, low) <= 0 || comparePositions(event, high) >= 0) continue
       lastEvent = event
-      const { key, offset } = event
+      const { key, offsetInChunk } = event
       if (matches(key))
         events.push({
           event,
-          change: offset === undefined ? undefined : decodeChangeAt(asBuffer(row[1]), offset),
+          change: offsetInChunk === undefined ? undefined : decodeChangeAt(asBuffer(row[1]), offsetInChunk),
         })
       if (events.length >= limit) return { events, next: positionOf(event) }
     }

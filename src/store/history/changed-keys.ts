@@ -15,14 +15,19 @@ import { successorOf } from '../rows/history-keys.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
 import { overlappingTombstones } from '../rows/tombstone.ts'
-import { type FoundChange, type HistoryView, type HistoryViewRunner, maxPageCost } from './history-view.ts'
+import {
+  type FoundChange,
+  type HistoryView,
+  type HistoryViewRunner,
+  maxReadCostPerPage,
+} from './history-view.ts'
 import {
   awaitAllReads,
   changesAfter,
-  firstChange,
+  firstChangeAfter,
   type HistoryKey,
   historyKeyOf,
-  lastChange,
+  lastChangeAfter,
   maxConcurrentKeyLookups,
   mayHaveChanged,
   prefetchFirstChanges,
@@ -32,11 +37,15 @@ import { nextIndexReadSize, readExistingOrChangedKeys, readKeysWithIndexedChange
 type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly last: FoundChange | undefined }
 
 /**
- * Records who changed one key, for a query that filters by a token. `first` is that token's first change, and
+ * Records who changed one key, for a query that filters by a token. `firstMatchingChange` is that token's first change, and
  * `changedByOthers` tells whether another token changed the key afterwards. The changes up to
  * `throughRevision` have been examined.
  */
-type KeyAuthorship = { first: FoundChange | undefined; changedByOthers: boolean; throughRevision: number }
+type KeyAuthorship = {
+  firstMatchingChange: FoundChange | undefined
+  changedByOthers: boolean
+  throughRevision: number
+}
 
 export async function readChangedKeys(
   runInView: HistoryViewRunner,
@@ -60,10 +69,14 @@ export async function readChangedKeys(
   for (let totalReadCost = 0; ; ) {
     const { meta, readCost } = await runInView((view) => reader.read(view).then(() => view))
     totalReadCost += readCost
-    if (reader.isEnd || reader.isFull || (totalReadCost >= maxPageCost && !reader.hasUnfinishedKey))
+    if (
+      reader.hasExaminedAllKeys ||
+      reader.isFull ||
+      (totalReadCost >= maxReadCostPerPage && !reader.hasPartlyExaminedKey)
+    )
       return {
         keys: reader.keys,
-        next: reader.isEnd ? undefined : reader.lastExaminedKey,
+        next: reader.hasExaminedAllKeys ? undefined : reader.lastExaminedKey,
         revision: meta.revision,
         from: afterRevision,
       }
@@ -72,7 +85,7 @@ export async function readChangedKeys(
 
 class ChangedKeysReader {
   readonly keys: ChangedKeyRow[] = []
-  isEnd = false
+  hasExaminedAllKeys = false
   /** The last key that was examined. */
   lastExaminedKey: Uint8Array | undefined
   readonly #keyPrefix: KeyPrefix
@@ -83,7 +96,7 @@ class ChangedKeysReader {
   #indexRowsPerRead = 256
   #recordsPerRead = 256
   /** The key that the next read must continue with, because it has more changes than one read can examine. */
-  #unfinishedKey: { readonly rowKey: Buffer; readonly authorship: KeyAuthorship } | undefined
+  #partlyExaminedKey: { readonly rowKey: Buffer; readonly authorship: KeyAuthorship } | undefined
 
   constructor(keyPrefix: KeyPrefix, query: ChangedKeysQuery, after: number) {
     this.#keyPrefix = keyPrefix
@@ -96,20 +109,23 @@ class ChangedKeysReader {
     return this.keys.length >= this.#query.limit || this.#resultBytes > historyPageBytes
   }
 
-  get hasUnfinishedKey(): boolean {
-    return this.#unfinishedKey !== undefined
+  get hasPartlyExaminedKey(): boolean {
+    return this.#partlyExaminedKey !== undefined
   }
 
   async read(view: HistoryView): Promise<void> {
     if (this.#query.from === undefined) this.#afterRevision = view.header.since
     const afterRevision = this.#afterRevision
     view.requireChangesKeptAfter(afterRevision, this.#query.fromField ?? 'from')
-    const unfinishedKey = this.#unfinishedKey
-    this.#unfinishedKey = undefined
+    const partlyExaminedKey = this.#partlyExaminedKey
+    this.#partlyExaminedKey = undefined
     const { keys, lastCoveredKey } =
-      unfinishedKey === undefined
+      partlyExaminedKey === undefined
         ? await this.#nextKeys(view)
-        : { keys: [await historyKeyOf(view, unfinishedKey.rowKey)], lastCoveredKey: unfinishedKey.rowKey }
+        : {
+            keys: [await historyKeyOf(view, partlyExaminedKey.rowKey)],
+            lastCoveredKey: partlyExaminedKey.rowKey,
+          }
     const possiblyChangedKeys = keys.filter((key) => mayHaveChanged(key, afterRevision))
     await view.loadIndexedChanges(possiblyChangedKeys.flatMap(({ indexRows = [] }) => indexRows))
     await prefetchFirstChanges(view, possiblyChangedKeys, afterRevision)
@@ -120,14 +136,14 @@ class ChangedKeysReader {
       )
       for (const { key, first, last } of firstAndLastChanges) {
         if (this.isFull) return
-        const authorship = await this.#applyFilters(view, key, { first, last }, unfinishedKey?.authorship)
-        if (this.hasUnfinishedKey) return
+        const authorship = await this.#applyFilters(view, key, { first, last }, partlyExaminedKey?.authorship)
+        if (this.hasPartlyExaminedKey) return
         this.lastExaminedKey = this.#clientKeyOf(key.rowKey)
         if (last !== undefined) await this.#addKey(view, key, { ...authorship, last })
       }
       if (view.isOverBudget) return
     }
-    if (lastCoveredKey === undefined) this.isEnd = true
+    if (lastCoveredKey === undefined) this.hasExaminedAllKeys = true
     else this.lastExaminedKey = this.#clientKeyOf(lastCoveredKey)
   }
 
@@ -159,16 +175,16 @@ class ChangedKeysReader {
   ): Promise<FirstAndLastChange & { readonly key: HistoryKey }> {
     const { deleted = false } = this.#query
     const latestChange =
-      deleted && key.record !== undefined ? undefined : await lastChange(view, key, this.#afterRevision)
+      deleted && key.record !== undefined ? undefined : await lastChangeAfter(view, key, this.#afterRevision)
     return {
       key,
       last: latestChange,
-      first: deleted ? latestChange : await firstChange(view, key, this.#afterRevision),
+      first: deleted ? latestChange : await firstChangeAfter(view, key, this.#afterRevision),
     }
   }
 
   /**
-   * Applies the query's filters to a key. In the result, `first` is the earliest change that matches the
+   * Applies the query's filters to a key. In the result, `firstMatchingChange` is the earliest change that matches the
    * query, or undefined if the key does not match. The caller returns the value from before that change.
    */
   async #applyFilters(
@@ -178,14 +194,14 @@ class ChangedKeysReader {
     earlierAuthorship: KeyAuthorship | undefined,
   ): Promise<Partial<KeyAuthorship>> {
     const { by, deleted } = this.#query
-    if (by === undefined) return { first }
-    if (deleted === true) return isAuthor(last?.by, this.#query) ? { first } : {}
+    if (by === undefined) return { firstMatchingChange: first }
+    if (deleted === true) return isAuthor(last?.by, this.#query) ? { firstMatchingChange: first } : {}
     const authorship = earlierAuthorship ?? {
-      first: undefined,
+      firstMatchingChange: undefined,
       changedByOthers: false,
       throughRevision: this.#afterRevision,
     }
-    const previouslyFoundChange = earlierAuthorship?.first
+    const previouslyFoundChange = earlierAuthorship?.firstMatchingChange
     // A query without `from` begins at the oldest kept revision. A trim may have raised that revision since
     // the last read, so skip the trimmed changes.
     authorship.throughRevision = Math.max(authorship.throughRevision, this.#afterRevision)
@@ -200,23 +216,31 @@ class ChangedKeysReader {
       updateAuthorship(authorship, changes, this.#query)
       isDone = isEnd || authorship.changedByOthers
     } while (!isDone && !view.isOverBudget)
-    this.#unfinishedKey = isDone ? undefined : { rowKey: key.rowKey, authorship }
+    this.#partlyExaminedKey = isDone ? undefined : { rowKey: key.rowKey, authorship }
     if (previouslyFoundChange === undefined || !isDone) return authorship
     // The first change was found by an earlier read. A purge or a trim may have removed its value since then,
     // so it is read again.
     view.requireChangesKeptAfter(previouslyFoundChange.revision - 1, this.#query.fromField ?? 'from')
-    return { ...authorship, first: await firstChange(view, key, previouslyFoundChange.revision - 1) }
+    return {
+      ...authorship,
+      firstMatchingChange: await firstChangeAfter(view, key, previouslyFoundChange.revision - 1),
+    }
   }
 
   async #addKey(
     view: HistoryView,
     { rowKey, record }: HistoryKey,
-    { first, last, changedByOthers = false }: Partial<KeyAuthorship> & { readonly last: FoundChange },
+    {
+      firstMatchingChange,
+      last,
+      changedByOthers = false,
+    }: Partial<KeyAuthorship> & { readonly last: FoundChange },
   ): Promise<void> {
-    if (first === undefined) return
+    if (firstMatchingChange === undefined) return
     const keyExists = record !== undefined && !isExpired(record.metadata, view.meta.time)
     const versionBefore =
-      first.before && (await view.readValueVersion(rowKey, first.before, this.#query.values))
+      firstMatchingChange.before &&
+      (await view.readValueVersion(rowKey, firstMatchingChange.before, this.#query.values))
     const currentVersion = keyExists ? await view.readValueVersion(rowKey, record, false) : undefined
     const { type, revision, time, by } = last
     this.keys.push({
@@ -253,8 +277,9 @@ function updateAuthorship(
   query: ChangedKeysQuery,
 ): void {
   for (const change of changes) {
-    if (isAuthor(change.by, query)) authorship.first ??= change
-    else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true
+    if (isAuthor(change.by, query)) authorship.firstMatchingChange ??= change
+    else if (authorship.firstMatchingChange !== undefined && change.by !== undefined)
+      authorship.changedByOthers = true
     authorship.throughRevision = change.revision
   }
 }

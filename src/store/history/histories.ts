@@ -124,7 +124,7 @@ type HistoriesOptions = {
   readonly budgetBytes: number | undefined
   readonly onNotice: ((error: Error) => void) | undefined
   /** The current revision and log time of the applied state. */
-  readonly now: { readonly revision: number; readonly logTime: number }
+  readonly appliedState: { readonly revision: number; readonly logTime: number }
 }
 
 export class Histories {
@@ -136,12 +136,12 @@ export class Histories {
   readonly #headers: Map<number, HistoryHeader>
   /** The stores whose header in LevelDB is out of date. */
   readonly #dirtyHeaders = new Set<number>()
-  readonly #openChunks = new Map<number, OpenChunk>()
+  readonly #openChunkByStore = new Map<number, OpenChunk>()
   /** The chunk that was closed last. The next chunk reuses its buffer. */
   #reusableChunk: OpenChunk | undefined
   readonly #slabs = new SlabAllocator()
   /**
-   * Two statistics for each store: the bytes added to its history since `takeGrowth`, and the bytes that the
+   * Two statistics for each store: the bytes added to its history since `takeGrowthInTrimCommands`, and the bytes that the
    * last trim command of full size freed. No replicated row depends on them.
    */
   readonly #recentGrowthBytesByStore = new Map<number, number>()
@@ -164,14 +164,14 @@ export class Histories {
   }
 
   /** Returns how far back a store's history goes, or undefined if the store keeps no history. */
-  reach(store: number): HistoryReach | undefined {
+  reachOfHistory(store: number): HistoryReach | undefined {
     const header = this.#headers.get(store)
     if (header?.clusterId !== this.#options.clusterId) return undefined
     return { revision: header.since, time: header.sinceTime, bytes: header.bytes }
   }
 
   /** The size of the largest history, in bytes. */
-  get largestBytes(): number {
+  get largestHistoryBytes(): number {
     return [...this.#headers.values()].reduce((max, { bytes }) => Math.max(max, bytes), 0)
   }
 
@@ -185,7 +185,7 @@ export class Histories {
    * after each command.
    */
   syncWithStores(): void {
-    for (const store of this.#options.stores.takeRedefined()) {
+    for (const store of this.#options.stores.takeRedefinedStores()) {
       const clusterId = keepsHistory(store) ? this.#options.clusterId : undefined
       if (this.#headers.get(store.number)?.clusterId !== clusterId)
         this.#restartHistory(store.number, clusterId)
@@ -222,7 +222,7 @@ export class Histories {
     this.#closeChunk(store.number)
     const header = this.#getHeaderAndMarkDirty(store.number)
     header.since = revision
-    header.sinceTime = this.#options.now.logTime
+    header.sinceTime = this.#options.appliedState.logTime
     if (header.sinceTime < (this.#nextWarningTimeByStore.get(store.number) ?? 0)) return
     this.#nextWarningTimeByStore.set(store.number, header.sinceTime + minWarningIntervalMs)
     this.#options.onNotice?.(
@@ -233,7 +233,7 @@ export class Histories {
   }
 
   /** Whether the history of this store records the changes of this revision. */
-  recordsRevision(store: OpenStore, revision: number): boolean {
+  isRevisionRecorded(store: OpenStore, revision: number): boolean {
     return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
   }
 
@@ -279,14 +279,14 @@ export class Histories {
    */
   recordChange(change: RecordChange): void {
     const { store } = change
-    let chunk = this.#openChunks.get(store)
+    let chunk = this.#openChunkByStore.get(store)
     if (chunk === undefined) {
       const header = this.#headers.get(store)
       if (header?.clusterId === undefined || change.revision <= header.since) return
       chunk = this.#reusableChunk ?? new OpenChunk()
       this.#reusableChunk = undefined
-      chunk.begin(this.#options.now.logTime)
-      this.#openChunks.set(store, chunk)
+      chunk.begin(this.#options.appliedState.logTime)
+      this.#openChunkByStore.set(store, chunk)
     }
     chunk.add(change)
     if (chunk.bytes >= this.#options.chunkBytes) this.#closeChunk(store)
@@ -298,7 +298,7 @@ export class Histories {
    * the chunks after every entry gives all members equal rows.
    */
   closeChunks(): void {
-    for (const store of this.#openChunks.keys()) this.#closeChunk(store)
+    for (const store of this.#openChunkByStore.keys()) this.#closeChunk(store)
   }
 
   /**
@@ -308,7 +308,7 @@ export class Histories {
   storesDueForTrim(time: number, maxBytes: number): number[] {
     const isDue = ({ store, oldest, since, bytes }: HistoryHeader): boolean => {
       if (oldest === undefined) return false
-      const limits = this.#limitsOf(store, maxBytes)
+      const limits = this.#retentionLimitsOf(store, maxBytes)
       return (
         oldest.revision <= since ||
         bytes > limits.bytes ||
@@ -322,7 +322,7 @@ export class Histories {
    * Returns how much each store's history has grown since the last call. The growth is not given in bytes,
    * but as the estimated number of trim commands that would remove it.
    */
-  takeGrowth(): ReadonlyMap<number, number> {
+  takeGrowthInTrimCommands(): ReadonlyMap<number, number> {
     const trimCountByStore = new Map<number, number>()
     for (const [store, bytes] of this.#recentGrowthBytesByStore)
       trimCountByStore.set(store, bytes / (this.#lastTrimBytesByStore.get(store) ?? estimatedTrimBytes))
@@ -331,10 +331,10 @@ export class Histories {
   }
 
   trimTarget({ store, since, bytes }: HistoryHeader, maxBytes: number): TrimTarget {
-    const limits = this.#limitsOf(store, maxBytes)
+    const limits = this.#retentionLimitsOf(store, maxBytes)
     return {
       revision: since,
-      time: this.#options.now.logTime - limits.ms,
+      time: this.#options.appliedState.logTime - limits.ms,
       bytes: bytes > limits.bytes ? limits.bytes * (1 - trimHysteresisFraction) : bytes,
     }
   }
@@ -371,7 +371,7 @@ export class Histories {
     this.#dirtyHeaders.clear()
   }
 
-  #limitsOf(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {
+  #retentionLimitsOf(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {
     const { history = 0, historyBytes = defaultHistoryBytes } =
       this.#options.stores.byNumber(store)?.definition ?? {}
     return { ms: history, bytes: Math.min(historyBytes, maxBytes) }
@@ -383,7 +383,7 @@ export class Histories {
     // history's growth. So the recorded growth is reset, or writers would have to wait until the old history
     // is gone.
     this.#recentGrowthBytesByStore.delete(store)
-    const { revision: since, logTime: sinceTime } = this.#options.now
+    const { revision: since, logTime: sinceTime } = this.#options.appliedState
     const { bytes = 0, oldest } = this.#headers.get(store) ?? {}
     this.#headers.set(store, { store, clusterId, since, sinceTime, bytes, oldest })
     this.#forgetIfEmpty(this.#getHeaderAndMarkDirty(store))
@@ -397,9 +397,9 @@ export class Histories {
   }
 
   #closeChunk(store: number): void {
-    const chunk = this.#openChunks.get(store)
+    const chunk = this.#openChunkByStore.get(store)
     if (chunk === undefined) return
-    this.#openChunks.delete(store)
+    this.#openChunkByStore.delete(store)
     const header = this.#getHeaderAndMarkDirty(store)
     const row = chunk.seal(store)
     this.#reusableChunk = chunk

@@ -22,7 +22,7 @@ import { isPointer, metadataInPointer } from '../values/value-pointer.ts'
 import {
   decodeChangeAt,
   decodeChunkHeader,
-  decodeReference,
+  decodeChunkReference,
   decodeTimeline,
   unindexedChangeOffsets,
 } from './timeline.ts'
@@ -56,7 +56,7 @@ export type HistoryViewRunner = <T>(read: (view: HistoryView) => Promise<T>) => 
  * One page of results may take several reads of the history. The page ends, even if it is still empty, once
  * these reads have cost this much in total (`HistoryView.readCost`).
  */
-export const maxPageCost = 64
+export const maxReadCostPerPage = 64
 
 const bytesPerRead = 256 * 1024
 const chunksPerRead = 64
@@ -262,9 +262,9 @@ export class HistoryView {
         maxRevisionsPerScan,
       )
       for (const row of rows) {
-        for (const { revision, offset } of decodeTimeline(...row)) {
-          if (offset !== undefined && wantedRevisions.has(revision))
-            this.#unindexedChanges.set(revision, decodeChangeAt(asBuffer(row[1]), offset))
+        for (const { revision, offsetInChunk } of decodeTimeline(...row)) {
+          if (offsetInChunk !== undefined && wantedRevisions.has(revision))
+            this.#unindexedChanges.set(revision, decodeChangeAt(asBuffer(row[1]), offsetInChunk))
           scannedThroughRevision = revision
         }
       }
@@ -279,7 +279,7 @@ export class HistoryView {
     const references = []
     for (const row of rows) {
       if (this.#indexedChanges.has(row)) continue
-      const reference = decodeReference(...row)
+      const reference = decodeChunkReference(...row)
       if (reference === undefined) this.#indexedChanges.set(row, decodeChange(...row))
       else references.push({ row, ...reference })
     }

@@ -86,7 +86,7 @@ export async function changesAfter(
   return { changes: (await awaitAllReads(pendingChains)).flat(), isEnd }
 }
 
-export async function firstChange(
+export async function firstChangeAfter(
   view: HistoryView,
   key: HistoryKey,
   afterRevision: number,
@@ -94,7 +94,7 @@ export async function firstChange(
   return (await changesAfter(view, key, afterRevision, 1)).changes[0]
 }
 
-export async function lastChange(
+export async function lastChangeAfter(
   view: HistoryView,
   { rowKey, record, deletion, indexRows }: HistoryKey,
   afterRevision: number,
@@ -157,7 +157,7 @@ export async function recordAt(
   key: HistoryKey,
   revision: number,
 ): Promise<FoundRecord | undefined> {
-  const change = await firstChange(view, key, revision)
+  const change = await firstChangeAfter(view, key, revision)
   return change === undefined ? key.record : change.before
 }
 

@@ -22,11 +22,11 @@ import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
 import type { ObsoleteRow } from './histories.ts'
 import { missingRowError } from './history-view.ts'
 import { followChangeChain } from './key-changes.ts'
-import { decodeChangeAt, decodeReference, eraseChange, unindexedChangeOffsets } from './timeline.ts'
+import { decodeChangeAt, decodeChunkReference, eraseChange, unindexedChangeOffsets } from './timeline.ts'
 import {
   type HistoryEditSource,
   obsoleteRowOf,
-  type PlannedEdit,
+  type PlannedHistoryEdit,
   readRows,
   rowsOfReplacedValue,
 } from './trim.ts'
@@ -61,7 +61,7 @@ export async function planPurge(
     after: afterRevision,
   }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
   source: HistoryEditSource,
-): Promise<PlannedEdit> {
+): Promise<PlannedHistoryEdit> {
   // Earlier commands of this log entry may have changed the key, and those changes are not in a row yet.
   // Closing the open chunks writes them, so that the purge finds them. Every member does this at the same
   // command.
@@ -75,7 +75,7 @@ export async function planPurge(
   const { historyStepChanges, historyStepBytes } = source.readContext.limits
   let examinedChangeCount = 0
   let keyBytes = 0
-  let nextRevision = 0
+  let resumeAfterRevision = 0
   for await (const { indexRow, positionInChunk, ...change } of reader.changesAfter(afterRevision)) {
     const { before } = change
     if (before !== undefined && before.storage !== 'purged') {
@@ -90,8 +90,11 @@ export async function planPurge(
     }
     examinedChangeCount += 1
     keyBytes += rowKey.length
-    if (examinedChangeCount >= historyStepChanges || keyBytes + reader.chargedBytes >= historyStepBytes) {
-      nextRevision = change.revision
+    if (
+      examinedChangeCount >= historyStepChanges ||
+      keyBytes + reader.bytesCountedAgainstLimit >= historyStepBytes
+    ) {
+      resumeAfterRevision = change.revision
       break
     }
     if (timeSlice.isOverAfter(0)) await timeSlice.yield()
@@ -105,7 +108,7 @@ export async function planPurge(
     store,
     removedRows,
     addedRows,
-    purge: { key, purgedValueCount: purgedChangeRows.length, nextRevision },
+    purge: { key, purgedValueCount: purgedChangeRows.length, resumeAfterRevision },
   }
 }
 
@@ -115,7 +118,7 @@ class PurgeReader {
    * The bytes read so far, as they count against the limit of one purge command. The number decides where the
    * command stops, so it is the same on all members.
    */
-  chargedBytes = 0
+  bytesCountedAgainstLimit = 0
   readonly #store: number
   readonly #rowKey: Buffer
   readonly #source: HistoryEditSource
@@ -165,7 +168,7 @@ class PurgeReader {
 
   async #indexedChange(key: Buffer, value: Uint8Array): Promise<ChangeWithLocation> {
     const indexRow = obsoleteRowOf(key, value)
-    const reference = decodeReference(key, value)
+    const reference = decodeChunkReference(key, value)
     if (reference === undefined) return { ...decodeChange(key, value), indexRow }
     const { chunkKey, offset } = reference
     const chunk =
@@ -201,7 +204,7 @@ class PurgeReader {
     if (row === undefined) throw missingRowError()
     const chunk = { key, value: Buffer.from(checkHistoryRow(key, row)), originalRow: obsoleteRowOf(key, row) }
     this.#chunks.set(rowName(key), chunk)
-    this.chargedBytes += Math.max(minChargedChunkBytes, row.length)
+    this.bytesCountedAgainstLimit += Math.max(minChargedChunkBytes, row.length)
     for (const offset of unindexedChangeOffsets(chunk.value, keyOfRecord(this.#rowKey))) {
       const change = decodeChangeAt(chunk.value, offset)
       this.#unindexedChanges.set(change.revision, { ...change, positionInChunk: { chunk, offset } })

@@ -38,11 +38,11 @@ export type TimelineEvent = HistoryPosition & {
 }
 
 /**
- * An event that was read from a chunk (a row of the timeline). `offset` is the event's position in the chunk.
+ * An event that was read from a chunk (a row of the timeline). `offsetInChunk` is the event's position in the chunk.
  * It is undefined if the chunk has only the key and the revision, and the details of the change are in a
  * separate row.
  */
-export type StoredEvent = TimelineEvent & { readonly offset: number | undefined }
+export type StoredEvent = TimelineEvent & { readonly offsetInChunk: number | undefined }
 
 // The layout of a chunk and of its events. The type byte also has the three flag bits below.
 //
@@ -61,7 +61,7 @@ const eventHeaderSize = 1 + 6 + 4 + 2 + 2
 const chunkReferenceTag = 0xff
 const chunkReferenceRowSize = sealSize + 1 + 6 + 4 + 2
 /** The offset of the revision and `n` in a chunk's row key. */
-const positionOffset = 1 + 4
+const revisionOffsetInChunkKey = 1 + 4
 
 /**
  * Whether a change gets a row in the per-key index `historyChanges`. An unindexed change can only be found
@@ -139,7 +139,7 @@ export function indexRowsForChunk({ key, value: chunk }: SealedRow): SealedRow[]
     if (!hasIndexRow(chunk, at)) continue
     const row = Buffer.allocUnsafe(chunkReferenceRowSize)
     row[sealSize] = chunkReferenceTag
-    putUint16(row, putBytes(row, sealSize + 1, key, positionOffset), at)
+    putUint16(row, putBytes(row, sealSize + 1, key, revisionOffsetInChunkKey), at)
     const storedKey = chunk.subarray(at + eventHeaderSize, changeStart(chunk, at))
     references.push(sealHistoryRow(changeIndexKeyOfUserKey(store, storedKey, uint48At(chunk, at + 1)), row))
   }
@@ -150,7 +150,7 @@ export function indexRowsForChunk({ key, value: chunk }: SealedRow): SealedRow[]
  * Decodes a row of `historyChanges` that refers into a chunk. Returns undefined if the row contains the
  * change itself.
  */
-export function decodeReference(
+export function decodeChunkReference(
   key: Uint8Array,
   value: Uint8Array,
 ): { readonly chunkKey: Buffer; readonly offset: number } | undefined {
@@ -166,8 +166,8 @@ export function decodeReference(
 export function decodeChunkHeader(key: Uint8Array, value: Uint8Array): ChunkHeader {
   const time = checkHistoryRow(key, value).readUIntBE(sealSize, 6)
   return {
-    revision: asBuffer(key).readUIntBE(positionOffset, 6),
-    n: asBuffer(key).readUInt32BE(positionOffset + 6),
+    revision: asBuffer(key).readUIntBE(revisionOffsetInChunkKey, 6),
+    n: asBuffer(key).readUInt32BE(revisionOffsetInChunkKey + 6),
     time,
   }
 }
@@ -185,17 +185,17 @@ export function decodeTimeline(key: Uint8Array, value: Uint8Array): StoredEvent[
  * delete together with the chunk. Such a row contains a large replaced record, or the details of the change.
  */
 export function eventsWithSeparateRows(chunk: Buffer): {
-  readonly count: number
+  readonly totalEventCount: number
   readonly events: readonly StoredEvent[]
 } {
   const events: StoredEvent[] = []
-  let count = 0
+  let totalEventCount = 0
   for (let at = eventsOffset; at < chunk.length; at = eventEnd(chunk, at)) {
     if (!containsChangeDetails(chunk, at) || hasMovedRecord(chunk, changeStart(chunk, at)))
       events.push(eventAt(chunk, at))
-    count += 1
+    totalEventCount += 1
   }
-  return { count, events }
+  return { totalEventCount, events }
 }
 
 function eventAt(chunk: Buffer, offset: number): StoredEvent {
@@ -206,7 +206,7 @@ function eventAt(chunk: Buffer, offset: number): StoredEvent {
     revision: chunk.readUIntBE(offset + 1, 6),
     n: chunk.readUInt32BE(offset + 7),
     key: chunk.subarray(offset + eventHeaderSize, changeStart(chunk, offset)),
-    offset: containsChangeDetails(chunk, offset) ? offset : undefined,
+    offsetInChunk: containsChangeDetails(chunk, offset) ? offset : undefined,
   }
 }
 

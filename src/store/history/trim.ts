@@ -18,7 +18,7 @@ import type { Histories, HistoryEdit, ObsoleteRow } from './histories.ts'
 import {
   decodeChangeAt,
   decodeChunkHeader,
-  decodeReference,
+  decodeChunkReference,
   eventsWithSeparateRows,
   indexRowsForChunk,
   type TimelineEvent,
@@ -32,7 +32,7 @@ export type HistoryEditSource = {
   readonly clock: Clock
 }
 
-export type PlannedEdit = HistoryEdit & {
+export type PlannedHistoryEdit = HistoryEdit & {
   /**
    * For a purge: the stored key, the number of purged values, and the revision after which the next purge
    * command continues, or 0 if the purge is finished.
@@ -40,14 +40,14 @@ export type PlannedEdit = HistoryEdit & {
   readonly purge?: {
     readonly key: Uint8Array
     readonly purgedValueCount: number
-    readonly nextRevision: number
+    readonly resumeAfterRevision: number
   }
 }
 
 export async function planTrim(
   { store, maxBytes }: TrimCommand,
   source: HistoryEditSource,
-): Promise<PlannedEdit | undefined> {
+): Promise<PlannedHistoryEdit | undefined> {
   const header = source.histories.headerOf(store)
   if (header?.oldest === undefined) return undefined
   const target = source.histories.trimTarget(header, maxBytes)
@@ -84,19 +84,19 @@ export async function planTrim(
         remainingBytes > target.bytes
       if (!shouldTrimChunk || hasReachedLimit()) return buildEdit(chunkHeader)
       const chunk = asBuffer(value)
-      const { count: eventCount, events } = eventsWithSeparateRows(chunk)
+      const { totalEventCount: eventCount, events } = eventsWithSeparateRows(chunk)
       markForRemoval(
         indexRowsForChunk({ key, value: chunk }).map((row) => obsoleteRowOf(row.key, row.value)),
         removedIndexRows,
       )
-      for (const { key, offset } of events)
-        if (offset !== undefined)
-          markForRemoval(rowsOfReplacedValue(recordKey(store, key), decodeChangeAt(chunk, offset)))
+      for (const { key, offsetInChunk } of events)
+        if (offsetInChunk !== undefined)
+          markForRemoval(rowsOfReplacedValue(recordKey(store, key), decodeChangeAt(chunk, offsetInChunk)))
       if (events.length > 0)
         markForRemoval(
           await separateChangeRows(
             store,
-            events.filter(({ offset }) => offset === undefined),
+            events.filter(({ offsetInChunk }) => offsetInChunk === undefined),
             source,
           ),
         )
@@ -132,7 +132,7 @@ async function separateChangeRows(
     // Two cases have no separate row to delete here. The row may be missing, or may only refer into a chunk.
     // Also, a write over an expired key has two events, an `expire` and the write, but only one row. That row
     // belongs to the write, so the type check below skips the `expire`.
-    if (value === undefined || decodeReference(key, value) !== undefined) return []
+    if (value === undefined || decodeChunkReference(key, value) !== undefined) return []
     const change = decodeChange(key, value)
     if (change.type !== event.type) return []
     return [obsoleteRowOf(key, value), ...rowsOfReplacedValue(recordKey(store, event.key), change)]

@@ -75,9 +75,9 @@ async function scanForward(
     let foundCount = 0
     for (const [chunkKey, chunk] of rows) {
       gte = successorOf(chunkKey)
-      for (const { key, revision, offset } of decodeTimeline(chunkKey, chunk)) {
+      for (const { key, revision, offsetInChunk } of decodeTimeline(chunkKey, chunk)) {
         const wantedVersionsOfKey = wantedByKey.get(rowName(asBuffer(key)))
-        if (wantedVersionsOfKey === undefined || offset === undefined || revision <= view.header.since)
+        if (wantedVersionsOfKey === undefined || offsetInChunk === undefined || revision <= view.header.since)
           continue
         // This change contains the value that it replaced, which is the key's last version before this
         // revision. So only the latest wanted version below this revision can match. Earlier wanted versions
@@ -87,7 +87,7 @@ async function scanForward(
           wantedValue = wantedVersionsOfKey.shift()
         if (
           wantedValue !== undefined &&
-          (await storeValueIfWanted(view, wantedValue, decodeChangeAt(asBuffer(chunk), offset).before))
+          (await storeValueIfWanted(view, wantedValue, decodeChangeAt(asBuffer(chunk), offsetInChunk).before))
         )
           foundCount += 1
       }

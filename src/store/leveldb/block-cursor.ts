@@ -21,7 +21,7 @@ export class BlockCursor {
   key: Buffer = Buffer.allocUnsafe(256)
   keySize: number = -keyTagBytes
   /** The bytes of the block. The current entry's value is the range from `valueStart` to `valueEnd` in it. */
-  bytes: Buffer = Buffer.alloc(0)
+  blockBytes: Buffer = Buffer.alloc(0)
   valueStart = 0
   valueEnd = 0
   /** Whether this entry is an old version of a row, which a newer version hides. */
@@ -39,14 +39,14 @@ export class BlockCursor {
 
   /** The current value, as a view into the block. */
   get value(): Buffer {
-    return this.bytes.subarray(this.valueStart, this.valueEnd)
+    return this.blockBytes.subarray(this.valueStart, this.valueEnd)
   }
 
   /**
    * Decodes the current value as a block handle: the offset and size of a block. Only for entries of an index
    * block.
    */
-  get handle(): BlockHandle {
+  get valueAsBlockHandle(): BlockHandle {
     this.#nextEntryOffset = this.valueStart
     const handle = { offset: this.#readVarint(), size: this.#readVarint() }
     if (this.#nextEntryOffset !== this.valueEnd) throw new LevelFormatError('a block handle is invalid')
@@ -55,20 +55,20 @@ export class BlockCursor {
 
   /** Positions the cursor before the first entry of an uncompressed block. */
   startBlock(block: Buffer): void {
-    this.bytes = block
+    this.blockBytes = block
     this.#nextEntryOffset = 0
     this.#entriesEnd = block.length < 4 ? -1 : block.length - 4 - 4 * block.readUInt32LE(block.length - 4)
     if (this.#entriesEnd < 0) throw new LevelFormatError('a block is too short')
   }
 
   /** Steps to the next entry. Returns false at the end of the block. */
-  step(): boolean {
+  stepToNextEntry(): boolean {
     if (this.#nextEntryOffset === this.#entriesEnd) return false
     const sharedKeyBytes = this.#readVarint()
     const addedKeyBytes = this.#readVarint()
     const valueSize = this.#readVarint()
     const keyEnd = sharedKeyBytes + addedKeyBytes
-    const { bytes } = this
+    const { blockBytes } = this
     let blockOffset = this.#nextEntryOffset
     if (
       sharedKeyBytes > this.keySize + keyTagBytes ||
@@ -82,7 +82,7 @@ export class BlockCursor {
     const keySize = keyEnd - keyTagBytes
     let isSameKey = keySize === this.keySize
     for (let keyOffset = sharedKeyBytes; keyOffset < keyEnd; keyOffset++, blockOffset++) {
-      const byte = bytes[blockOffset] ?? 0
+      const byte = blockBytes[blockOffset] ?? 0
       if (keyOffset < keySize && key[keyOffset] !== byte) isSameKey = false
       key[keyOffset] = byte
     }
@@ -100,17 +100,17 @@ export class BlockCursor {
    */
   seek(block: Buffer, key: Uint8Array): boolean {
     this.startBlock(block)
-    while (this.step()) if (compareKeys(this.key, this.keySize, key) >= 0) return true
+    while (this.stepToNextEntry()) if (compareKeys(this.key, this.keySize, key) >= 0) return true
     return false
   }
 
   #readVarint(): number {
-    const { bytes } = this
-    let byte = bytes[this.#nextEntryOffset++] ?? 0
+    const { blockBytes } = this
+    let byte = blockBytes[this.#nextEntryOffset++] ?? 0
     if (byte < 128) return byte
     let value = byte & 127
     for (let factor = 128; factor <= 2 ** 28; factor *= 128) {
-      byte = bytes[this.#nextEntryOffset++] ?? 0
+      byte = blockBytes[this.#nextEntryOffset++] ?? 0
       value += (byte & 127) * factor
       if (byte < 128) return value
     }
@@ -127,6 +127,6 @@ export function* blockEntries<T>(
   mapEntry: (key: Buffer, entry: BlockCursor) => T,
 ): Generator<T, void> {
   const cursor = new BlockCursor()
-  for (cursor.startBlock(block); cursor.step(); )
+  for (cursor.startBlock(block); cursor.stepToNextEntry(); )
     yield mapEntry(Buffer.from(cursor.key.subarray(0, cursor.keySize + keyTagBytes)), cursor)
 }

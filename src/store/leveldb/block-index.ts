@@ -10,7 +10,7 @@ import { blockEndOffset, trailerSize } from './level-table.ts'
 
 export class BlockIndex {
   readonly memoryBytes: number
-  readonly #table: Pick<LiveTable, 'smallest' | 'largest'>
+  readonly #table: Pick<LiveTable, 'smallestKey' | 'largestKey'>
   /**
    * The upper bound (limit key) of each block, concatenated. No key in a block is above the block's limit.
    */
@@ -23,14 +23,14 @@ export class BlockIndex {
   readonly #blockFields: Uint32Array
 
   /** Parses an index block. Throws `LevelFormatError` if it is malformed. */
-  constructor(index: Buffer, table: Pick<LiveTable, 'smallest' | 'largest'>) {
+  constructor(index: Buffer, table: Pick<LiveTable, 'smallestKey' | 'largestKey'>) {
     const cursor = new BlockCursor()
     const blockFields = [0, 0, 0]
     const upperBounds = Buffer.allocUnsafe(index.length)
     let usedBytes = 0
-    for (cursor.startBlock(index); cursor.step(); ) {
+    for (cursor.startBlock(index); cursor.stepToNextEntry(); ) {
       for (let at = 0; at < cursor.keySize; at++) upperBounds[usedBytes++] = cursor.key[at] ?? 0
-      blockFields.push(blockEndOffset(cursor.handle), usedBytes, 0)
+      blockFields.push(blockEndOffset(cursor.valueAsBlockHandle), usedBytes, 0)
     }
     this.#table = table
     this.#upperBounds = new Uint8Array(upperBounds.subarray(0, usedBytes))
@@ -59,11 +59,11 @@ export class BlockIndex {
   }
 
   #upperBoundOf(block: number): Uint8Array {
-    if (block < 0) return userKey(this.#table.smallest)
+    if (block < 0) return userKey(this.#table.smallestKey)
     // For the last block, use the table's largest key as the upper bound. The search is fast only if
     // neighbouring bounds share a prefix. The bound that LevelDB stores for the last block is rounded up to a
     // short key, which shares none.
-    if (3 * block + 6 === this.#blockFields.length) return userKey(this.#table.largest)
+    if (3 * block + 6 === this.#blockFields.length) return userKey(this.#table.largestKey)
     return this.#upperBounds.subarray(this.#blockFields[3 * block + 1], this.#blockFields[3 * block + 4])
   }
 

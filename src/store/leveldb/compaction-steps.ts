@@ -13,7 +13,7 @@ export function compactionSteps(
   stepBytes: number,
 ): readonly KeySpan[] {
   const tableEnds = tables
-    .map(({ largest, bytes }) => ({ key: userKey(largest), bytes }))
+    .map(({ largestKey, bytes }) => ({ key: userKey(largestKey), bytes }))
     .filter(({ key }) => key.compare(span.first) > 0 && key.compare(span.last) < 0)
     .sort((left, right) => left.key.compare(right.key))
   const steps: KeySpan[] = []

@@ -11,8 +11,8 @@ import { LevelFormatError, levelReader } from './level-bytes.ts'
 export const blockSize = 32 * 1024
 /** The header of each part of a record: masked CRC u32 | length u16 | type u8. */
 export const headerSize = 7
-export const partTypes = { full: 1, first: 2, last: 4 } as const
-const { full, first, last } = partTypes
+export const recordPartTypes = { full: 1, first: 2, last: 4 } as const
+const { full, first, last } = recordPartTypes
 
 /**
  * Yields all records of a file from the offset `from` on. Throws `LevelFormatError` unless the file consists
@@ -72,7 +72,7 @@ export function sequenceRangeOfLog(file: Buffer): SequenceRange {
 }
 
 /**
- * A table file that the MANIFEST lists. `smallest` and `largest` are LevelDB internal keys: the user key,
+ * A table file that the MANIFEST lists. `smallestKey` and `largestKey` are LevelDB internal keys: the user key,
  * followed by an 8-byte tag.
  */
 export type LiveTable = {
@@ -80,8 +80,8 @@ export type LiveTable = {
   readonly level: number
   readonly number: number
   readonly bytes: number
-  readonly smallest: Buffer
-  readonly largest: Buffer
+  readonly smallestKey: Buffer
+  readonly largestKey: Buffer
 }
 
 /**
@@ -114,8 +114,8 @@ export function compareKeys(
 
 /** Orders tables by their first row. For equal keys, the higher sequence number is newer and comes first. */
 export function compareTablesByFirstRow(
-  { smallest: one }: LiveTable,
-  { smallest: other }: LiveTable,
+  { smallestKey: one }: LiveTable,
+  { smallestKey: other }: LiveTable,
 ): number {
   const order = compareKeys(one, one.length - keyTagBytes, other, other.length - keyTagBytes)
   if (order !== 0) return order
@@ -140,11 +140,11 @@ export function findTableForKey(run: readonly LiveTable[], key: Uint8Array): Liv
   let low = 0
   for (let high = run.length; low < high; ) {
     const middle = (low + high) >>> 1
-    if (compareToUserKey((run[middle] as LiveTable).largest, key) < 0) low = middle + 1
+    if (compareToUserKey((run[middle] as LiveTable).largestKey, key) < 0) low = middle + 1
     else high = middle
   }
   const table = run[low]
-  return table !== undefined && compareToUserKey(table.smallest, key) <= 0 ? table : undefined
+  return table !== undefined && compareToUserKey(table.smallestKey, key) <= 0 ? table : undefined
 }
 
 /** Compares a LevelDB internal key, without its tag, with a user key. */
@@ -215,9 +215,9 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
           const level = editReader.varint()
           const number = editReader.varint()
           const bytes = editReader.varint()
-          const smallest = editReader.lengthPrefixedBytes()
-          const largest = editReader.lengthPrefixedBytes()
-          addedTables.set(`${level}/${number}`, { level, number, bytes, smallest, largest })
+          const smallestKey = editReader.lengthPrefixedBytes()
+          const largestKey = editReader.lengthPrefixedBytes()
+          addedTables.set(`${level}/${number}`, { level, number, bytes, smallestKey, largestKey })
           break
         }
         default:

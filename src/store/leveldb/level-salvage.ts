@@ -18,13 +18,20 @@ type SalvageSource = {
 }
 
 /**
- * A LevelDB table file, and the keys of its first and last row as latin1 strings. `to` is undefined if the
+ * A LevelDB table file, and the keys of its first and last row as latin1 strings. `lastRowName` is undefined if the
  * MANIFEST is lost.
  */
-type TableFile = { readonly file: string; readonly from: string; readonly to: string | undefined }
+type TableFile = {
+  readonly file: string
+  readonly firstRowName: string
+  readonly lastRowName: string | undefined
+}
 
 /** A row's key with its surviving values, newest first. An undefined value is a deletion. */
-export type SalvagedRow = { readonly key: Buffer; readonly values: readonly (Buffer | undefined)[] }
+export type SalvagedRow = {
+  readonly key: Buffer
+  readonly valuesNewestFirst: readonly (Buffer | undefined)[]
+}
 
 /**
  * If the disk cannot read a whole file, the file is read in blocks of this size, and unreadable blocks are
@@ -43,32 +50,32 @@ const batchHeaderSize = 12
  */
 export async function* salvageLevel(source: SalvageSource): AsyncGenerator<SalvagedRow, void> {
   const { tables, logs } = await listFiles(source)
-  const unopenedTables = tables.toSorted((one, other) => (one.from < other.from ? 1 : -1))
+  const unopenedTables = tables.toSorted((one, other) => (one.firstRowName < other.firstRowName ? 1 : -1))
   /** The open tables and logs, sorted by the row version that each will deliver next. */
-  const runs: { readonly version: RowVersion; readonly laterVersions: Iterator<RowVersion> }[] = []
-  const advanceRun = (laterVersions: Iterator<RowVersion>): void => {
+  const openSources: { readonly version: RowVersion; readonly laterVersions: Iterator<RowVersion> }[] = []
+  const advanceSource = (laterVersions: Iterator<RowVersion>): void => {
     const { done, value: version } = laterVersions.next()
     if (done === true) return
-    const at = runs.findIndex((run) => compareByKeyThenNewest(version, run.version) < 0)
-    runs.splice(at < 0 ? runs.length : at, 0, { version, laterVersions })
+    const at = openSources.findIndex((run) => compareByKeyThenNewest(version, run.version) < 0)
+    openSources.splice(at < 0 ? openSources.length : at, 0, { version, laterVersions })
   }
-  advanceRun((await readLogs(source, logs)).values())
+  advanceSource((await readLogs(source, logs)).values())
   for (;;) {
-    const name = runs[0]?.version.name
+    const name = openSources[0]?.version.name
     const table = unopenedTables.at(-1)
-    if (table !== undefined && (name === undefined || table.from <= name)) {
+    if (table !== undefined && (name === undefined || table.firstRowName <= name)) {
       unopenedTables.pop()
-      advanceRun(await readTable(source, table))
+      advanceSource(await readTable(source, table))
       continue
     }
     if (name === undefined) return
-    const values: (Buffer | undefined)[] = []
-    for (let run = runs[0]; run?.version.name === name; run = runs[0]) {
-      values.push(run.version.value)
-      runs.shift()
-      advanceRun(run.laterVersions)
+    const valuesNewestFirst: (Buffer | undefined)[] = []
+    for (let run = openSources[0]; run?.version.name === name; run = openSources[0]) {
+      valuesNewestFirst.push(run.version.value)
+      openSources.shift()
+      advanceSource(run.laterVersions)
     }
-    yield { key: Buffer.from(name, 'latin1'), values }
+    yield { key: Buffer.from(name, 'latin1'), valuesNewestFirst }
   }
 }
 
@@ -88,8 +95,8 @@ async function listFiles(
     return {
       tables: tables.map((table) => ({
         file: tableFile(table),
-        from: nameOf(table.smallest),
-        to: nameOf(table.largest),
+        firstRowName: nameOf(table.smallestKey),
+        lastRowName: nameOf(table.largestKey),
       })),
       logs: logsFrom(logNumber),
     }
@@ -101,19 +108,25 @@ async function listFiles(
   for (const file of names.filter((name) => /^\d+\.ldb$/.test(name)).sort()) {
     // Corruption is ignored here, because `readTable` reports it later.
     const [firstVersion] = salvageTable(await readReadableParts(source, file), () => {})
-    tables.push({ file, from: firstVersion?.name ?? '', to: undefined })
+    tables.push({ file, firstRowName: firstVersion?.name ?? '', lastRowName: undefined })
   }
   return { tables, logs: logsFrom(0) }
 }
 
 async function readTable(
   source: SalvageSource,
-  { file, from, to }: TableFile,
+  { file, firstRowName, lastRowName }: TableFile,
 ): Promise<Iterator<RowVersion>> {
   const bytes = await readReadableParts(source, file)
   return salvageTable(bytes, (range) => {
     const why = bytes.length === 0 ? 'it is missing or empty' : range.why
-    source.onCorruption({ ...range, file, why, from: range.from ?? from, to: range.to ?? to })
+    source.onCorruption({
+      ...range,
+      file,
+      why,
+      from: range.from ?? firstRowName,
+      to: range.to ?? lastRowName,
+    })
   })
 }
 

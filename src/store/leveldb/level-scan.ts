@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { Disk } from '../disk/disk.ts'
 import { loadManifest, withFile } from './level-files.ts'
 import { selectLogFiles, sortedRuns } from './level-records.ts'
-import { TableRun } from './table-run.ts'
+import { SortedRunCursor } from './table-run.ts'
 
 /** Receives one row of a scan. The buffers are valid only until the function returns. */
 export type RowCallback = (key: Buffer, value: Buffer) => void
@@ -29,7 +29,7 @@ export async function* scanTables(
   { from, onRow }: { readonly from: Uint8Array; readonly onRow: RowCallback },
 ): AsyncGenerator<void, void> {
   const { tables } = await loadManifest(disk, directory)
-  const runs = sortedRuns(tables).map((run) => new TableRun(disk, directory, run, from))
+  const runs = sortedRuns(tables).map((run) => new SortedRunCursor(disk, directory, run, from))
   try {
     yield* mergeRuns(runs, onRow)
   } finally {
@@ -49,9 +49,12 @@ export async function hasChangesInLogs(disk: Disk, directory: string): Promise<b
   return false
 }
 
-async function* mergeRuns(allRuns: readonly TableRun[], onRow: RowCallback): AsyncGenerator<void, void> {
+async function* mergeRuns(
+  allRuns: readonly SortedRunCursor[],
+  onRow: RowCallback,
+): AsyncGenerator<void, void> {
   /** The runs that have rows left, sorted by their current row. */
-  const runs: TableRun[] = []
+  const runs: SortedRunCursor[] = []
   for (const run of allRuns) if (await run.seekToStart()) insertSorted(runs, run)
   let bytesSinceYield = 0
   for (let run = runs.shift(); run !== undefined; run = runs.shift()) {
@@ -74,7 +77,7 @@ async function* mergeRuns(allRuns: readonly TableRun[], onRow: RowCallback): Asy
   }
 }
 
-function insertSorted(runs: TableRun[], run: TableRun): void {
+function insertSorted(runs: SortedRunCursor[], run: SortedRunCursor): void {
   const insertIndex = runs.findIndex((other) => run.compare(other) <= 0)
   runs.splice(insertIndex < 0 ? runs.length : insertIndex, 0, run)
 }

@@ -40,7 +40,12 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
   checkContiguous(index, metaindex)
   if (blockEndOffset(index) !== bytes - footerSize)
     throw new LevelFormatError('its index does not end at its footer')
-  const filters = [...blockEntries(blockAt(file, metaindex), (key, { handle }) => ({ key, filter: handle }))]
+  const filters = [
+    ...blockEntries(blockAt(file, metaindex), (key, { valueAsBlockHandle: handle }) => ({
+      key,
+      filter: handle,
+    })),
+  ]
   const dataBlocks = dataBlocksInIndex(blockAt(file, index))
   let previousBlock = dataBlocks.at(-1)?.location
   if (filters.length > 1 || (filters[0] !== undefined && filters[0].key.toString() !== filterName)) {
@@ -60,7 +65,12 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
  * from the start of the file.
  */
 export function dataBlocksInIndex(index: Buffer): IndexedBlock[] {
-  const blocks = [...blockEntries(index, (upperBound, { handle }) => ({ location: handle, upperBound }))]
+  const blocks = [
+    ...blockEntries(index, (upperBound, { valueAsBlockHandle: handle }) => ({
+      location: handle,
+      upperBound,
+    })),
+  ]
   for (const [at, { location }] of blocks.entries()) checkContiguous(location, blocks[at - 1]?.location)
   return blocks
 }
@@ -89,14 +99,14 @@ export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; r
 function checkKeyRange(
   file: Buffer,
   dataBlocks: readonly BlockHandle[],
-  { smallest, largest }: LiveTable,
+  { smallestKey, largestKey }: LiveTable,
 ): void {
   const firstBlock = dataBlocks[0]
   const lastBlock = dataBlocks.at(-1)
   if (firstBlock === undefined || lastBlock === undefined) throw new LevelFormatError('it has no rows')
   const [firstKey] = blockEntries(blockAt(file, firstBlock), (key) => key)
   const lastKey = [...blockEntries(blockAt(file, lastBlock), (key) => key)].at(-1)
-  if (firstKey?.equals(smallest) !== true || lastKey?.equals(largest) !== true) {
+  if (firstKey?.equals(smallestKey) !== true || lastKey?.equals(largestKey) !== true) {
     throw new LevelFormatError('its first or last key differs from the MANIFEST')
   }
 }

@@ -2,7 +2,7 @@
 // bit, and then deletes the log.
 
 import { maskedCrc32c } from './crc32c.ts'
-import { blockSize, headerSize, partTypes } from './level-records.ts'
+import { blockSize, headerSize, recordPartTypes } from './level-records.ts'
 
 /** A write batch from LevelDB's log. `isIntact` says whether all its parts exist and pass their checksums. */
 export type LoggedBatch = { readonly bytes: Buffer; readonly isIntact: boolean }
@@ -20,10 +20,10 @@ export function salvageBatches(file: Buffer): readonly LoggedBatch[] {
     isIntact = true
   }
   for (const { bytes, type } of recordPartsOf(file)) {
-    if (type === partTypes.full || type === partTypes.first) finishBatch(false)
+    if (type === recordPartTypes.full || type === recordPartTypes.first) finishBatch(false)
     else if (type === undefined || parts.length === 0) isIntact = false
     parts.push(bytes)
-    if (type === partTypes.full || type === partTypes.last) finishBatch(true)
+    if (type === recordPartTypes.full || type === recordPartTypes.last) finishBatch(true)
   }
   return batches.slice(0, batches.findLastIndex((batch) => batch.isIntact) + 1)
 }
@@ -52,7 +52,7 @@ function* recordPartsOf(
 
 function isIntactPartAt(block: Buffer, partOffset: number): boolean {
   const type = block[partOffset + 6] ?? 0
-  if (type < partTypes.full || type > partTypes.last) return false
+  if (type < recordPartTypes.full || type > recordPartTypes.last) return false
   const partEnd = partOffset + headerSize + block.readUInt16LE(partOffset + 4)
   return (
     partEnd <= block.length && maskedCrc32c(block, partOffset + 6, partEnd) === block.readUInt32LE(partOffset)

@@ -44,12 +44,12 @@ type LogKeyFilter = { logNumber: number | undefined; readonly bits: Uint8Array }
 
 export class PointReads {
   readonly #directory: string
-  readonly #minTableBytes: number
+  readonly #minTableBytesToEnable: number
   /** The parsed MANIFEST, with its file name and the number of bytes parsed so far. */
   #manifest: (Manifest & { readonly name: string; readonly bytes: number }) | undefined
   /**
    * The MANIFEST's tables, grouped into sorted runs of non-overlapping tables, newest first. The list is
-   * empty while the tables total less than `#minTableBytes`, so that LevelDB does all reads.
+   * empty while the tables total less than `#minTableBytesToEnable`, so that LevelDB does all reads.
    */
   #sortedRuns: readonly (readonly LiveTable[])[] = []
   readonly #lookupByTable = new Map<LiveTable, TableLookup>()
@@ -66,10 +66,10 @@ export class PointReads {
   readonly #refreshMutex = new Mutex()
   #isRefreshDue = false
 
-  /** While LevelDB's tables total less than `minTableBytes`, all reads are left to LevelDB. */
-  constructor(directory: string, minTableBytes: number) {
+  /** While LevelDB's tables total less than `minTableBytesToEnable`, all reads are left to LevelDB. */
+  constructor(directory: string, minTableBytesToEnable: number) {
     this.#directory = directory
-    this.#minTableBytes = minTableBytes
+    this.#minTableBytesToEnable = minTableBytesToEnable
   }
 
   get isEnabled(): boolean {
@@ -87,7 +87,7 @@ export class PointReads {
       await write((key) => {
         const hash = hashOfKey(key)
         batch.hashes.push(hash)
-        this.#addToFilter(hash)
+        this.#addToNewestLogFilter(hash)
       })
     } finally {
       batch.isWritten = true
@@ -144,7 +144,7 @@ export class PointReads {
     closeTables()
   }
 
-  #addToFilter(hash: number): void {
+  #addToNewestLogFilter(hash: number): void {
     const [{ bits }] = this.#logFilters
     for (let probe = 0; probe < logBloomFilterSize.probes; probe++) {
       const bit = bloomBit(hash, probe, bits.length)
@@ -156,7 +156,7 @@ export class PointReads {
     if (this.#indexAndFilterBytes >= maxIndexAndFilterBytes) return undefined
     const lookup = new TableLookup(join(this.#directory, tableFile(table)), table)
     this.#lookupByTable.set(table, lookup)
-    this.#indexAndFilterBytes += lookup.bytes
+    this.#indexAndFilterBytes += lookup.memoryBytes
     return lookup
   }
 
@@ -203,7 +203,7 @@ export class PointReads {
     if (newestLogNumber > this.#logFilters[0].logNumber) {
       this.#logFilters.unshift({ logNumber: newestLogNumber, bits: new Uint8Array(logBloomFilterSize.bytes) })
       for (const { hashes } of this.#batchesWithUnknownLogFile)
-        for (const hash of hashes) this.#addToFilter(hash)
+        for (const hash of hashes) this.#addToNewestLogFilter(hash)
     }
     const [newestFilter, ...olderFilters] = this.#logFilters
     this.#logFilters = [
@@ -216,12 +216,14 @@ export class PointReads {
     const { tables } = manifest
     this.#manifest = manifest
     this.#sortedRuns =
-      tables.reduce((sum, { bytes }) => sum + bytes, 0) < this.#minTableBytes ? [] : sortedRuns(tables)
+      tables.reduce((sum, { bytes }) => sum + bytes, 0) < this.#minTableBytesToEnable
+        ? []
+        : sortedRuns(tables)
     const liveTables = new Set(tables)
-    for (const [table, { bytes }] of this.#lookupByTable) {
+    for (const [table, { memoryBytes }] of this.#lookupByTable) {
       if (liveTables.has(table)) continue
       this.#lookupByTable.delete(table)
-      this.#indexAndFilterBytes -= bytes
+      this.#indexAndFilterBytes -= memoryBytes
     }
   }
 }

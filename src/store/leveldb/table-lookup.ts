@@ -41,11 +41,11 @@ export function closeTables(): void {
 
 export class TableLookup {
   /** The memory that the table's index and filters take. */
-  readonly bytes: number
+  readonly memoryBytes: number
   readonly #path: string
   readonly #fileBytes: number
   readonly #index: BlockIndex
-  readonly #filters: Buffer
+  readonly #bloomFilterBlock: Buffer
   /**
    * Speeds up repeated checks of a block. LevelDB's checksum, CRC-32C, is slow here. So once a block has
    * passed it, the block's faster zlib CRC-32 is stored in this array, and later reads compare with that. The
@@ -57,16 +57,19 @@ export class TableLookup {
    * Loads the table's index and filters. Like `find`, it throws a disk error, or `LevelFormatError` for a
    * corrupt block.
    */
-  constructor(path: string, table: Pick<LiveTable, 'bytes' | 'smallest' | 'largest'>) {
+  constructor(path: string, table: Pick<LiveTable, 'bytes' | 'smallestKey' | 'largestKey'>) {
     this.#path = path
     this.#fileBytes = table.bytes
     this.#verifiedCrcs = new Uint32Array(1 + (table.bytes >>> 11))
     const { metaindex, index } = readFooter(this.#readBytes(table.bytes - footerSize, footerSize))
-    const [filters] = blockEntries(this.#readVerifiedBlock(metaindex), (_, { handle }) => handle)
+    const [filters] = blockEntries(
+      this.#readVerifiedBlock(metaindex),
+      (_, { valueAsBlockHandle: handle }) => handle,
+    )
     if (filters === undefined) throw new LevelFormatError('a table has no filter')
     this.#index = new BlockIndex(this.#readVerifiedBlock(index), table)
-    this.#filters = this.#readVerifiedBlock(filters)
-    this.bytes = this.#index.memoryBytes + this.#filters.length + this.#verifiedCrcs.byteLength
+    this.#bloomFilterBlock = this.#readVerifiedBlock(filters)
+    this.memoryBytes = this.#index.memoryBytes + this.#bloomFilterBlock.length + this.#verifiedCrcs.byteLength
   }
 
   /**
@@ -85,7 +88,7 @@ export class TableLookup {
   // (bits | probes u8)... | offset of each filter u32... | offset of these offsets u32 | log2 of the table
   // bytes per filter u8
   #mayContain({ offset }: BlockHandle, hash: number): boolean {
-    const filters = this.#filters
+    const filters = this.#bloomFilterBlock
     const filterOffsetPosition =
       filters.readUInt32LE(filters.length - 5) + 4 * (offset >>> filters.readUInt8(filters.length - 1))
     const probeCountOffset = filters.readUInt32LE(filterOffsetPosition + 4) - 1

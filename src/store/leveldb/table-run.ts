@@ -15,7 +15,7 @@ const bytesPerRead = 256 * 1024
  * A cursor over the rows of a list of tables. `advance` steps to the next row in memory. When it returns
  * false, `loadMoreRows` reads more from the disk.
  */
-export class TableRun extends BlockCursor {
+export class SortedRunCursor extends BlockCursor {
   readonly #startKey: Uint8Array
   readonly #blockGroups: AsyncGenerator<Iterator<Buffer>, void>
   #blocks: Iterator<Buffer> = [].values()
@@ -31,7 +31,7 @@ export class TableRun extends BlockCursor {
    * `loadMoreRows`.
    */
   advance(): boolean {
-    while (!this.step()) {
+    while (!this.stepToNextEntry()) {
       const block = this.#blocks.next()
       if (block.done === true) return false
       this.startBlock(block.value)
@@ -52,7 +52,7 @@ export class TableRun extends BlockCursor {
    * Compares the current rows of two cursors. The result is negative if this cursor has the smaller key, and
    * 0 if it has the newer version of the same key. Otherwise it is positive.
    */
-  compare(other: TableRun): number {
+  compare(other: SortedRunCursor): number {
     const { key, keySize } = this
     const order = compareKeys(key, keySize, other.key, other.keySize)
     if (order !== 0) return order
@@ -86,7 +86,7 @@ async function* blockGroups(
 ): AsyncGenerator<Iterator<Buffer>, void> {
   const alternatingBuffers = [Buffer.alloc(0), Buffer.alloc(0)]
   for (const table of tables) {
-    if (compareToUserKey(table.largest, from) < 0) continue
+    if (compareToUserKey(table.largestKey, from) < 0) continue
     const file = await disk.open(join(directory, tableFile(table)), { access: 'read' })
     try {
       const allBlocks = await blocksOf(file, table, from)

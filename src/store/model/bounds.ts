@@ -48,7 +48,7 @@ export const maxMessageBytes = maxBatchedBytes + maxCommandBytes + valueOverhead
  * The longest line of an export file, in bytes. A line contains one value as text. Base64 makes the value a
  * third larger, and JSON escapes can add more, so the limit is 1.5 times the largest row.
  */
-export const maxLineBytes = Math.ceil(maxRowBytes * 1.5)
+export const maxExportLineBytes = Math.ceil(maxRowBytes * 1.5)
 
 // The following limits decide the outcomes of commands in the log, so they must never change.
 

@@ -3,7 +3,7 @@
 
 import type { AuditCommand } from './audit.ts'
 import type { LimitHistoryCommand, PurgeCommand, TrimCommand } from './history.ts'
-import type { LeaseAction, Leased } from './leases.ts'
+import type { LeaseAction, LeaseExpiry } from './leases.ts'
 import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } from './scripts.ts'
 import type { SettingChanges } from './settings.ts'
 import type { StoreDefinition } from './stores.ts'
@@ -70,7 +70,7 @@ export type KeyWrite = KeyTarget &
         readonly type: 'set'
         readonly value: Uint8Array
         readonly contentType: string
-        readonly ttl?: Ttl | FixedExpiry | Leased | 'keep'
+        readonly ttl?: Ttl | FixedExpiry | LeaseExpiry | 'keep'
       }
     | { readonly type: 'delete' }
     /**
@@ -81,10 +81,10 @@ export type KeyWrite = KeyTarget &
     | {
         readonly type: 'increment'
         readonly delta: bigint
-        readonly ttl?: Ttl | FixedExpiry | Leased
+        readonly ttl?: Ttl | FixedExpiry | LeaseExpiry
         readonly strict?: true
       }
-    | { readonly type: 'touch'; readonly ttl: Ttl | FixedExpiry | Leased }
+    | { readonly type: 'touch'; readonly ttl: Ttl | FixedExpiry | LeaseExpiry }
   )
 
 /**

@@ -33,29 +33,29 @@ export function isExpired({ expires }: { readonly expires?: number | undefined }
  * the disk. The outcomes of commands never depend on the bound.
  */
 export class NextExpiryTracker {
-  #earliest = 0
+  #earliestExpiry = 0
   /** The earliest expiry among the records that were written during a running scan of the disk. */
-  #earliestWritten = Number.POSITIVE_INFINITY
+  #earliestExpiryWrittenDuringScan = Number.POSITIVE_INFINITY
   #runningScans = 0
-  #writeCount = 0
+  #ttlWriteCount = 0
 
   /** No record expires before this time. It is 0 until the first scan of the disk has finished. */
   get earliestExpiry(): number {
-    return this.#earliest
+    return this.#earliestExpiry
   }
 
   /** Returns how many records with an expiry were written since the last call. */
   takeWriteCount(): number {
-    const writeCount = this.#writeCount
-    this.#writeCount = 0
+    const writeCount = this.#ttlWriteCount
+    this.#ttlWriteCount = 0
     return writeCount
   }
 
   /** Called when a record that expires at this time is written. */
   recordWrite(expires: number): void {
-    this.#writeCount += 1
-    this.#earliest = Math.min(this.#earliest, expires)
-    this.#earliestWritten = Math.min(this.#earliestWritten, expires)
+    this.#ttlWriteCount += 1
+    this.#earliestExpiry = Math.min(this.#earliestExpiry, expires)
+    this.#earliestExpiryWrittenDuringScan = Math.min(this.#earliestExpiryWrittenDuringScan, expires)
   }
 
   /**
@@ -64,11 +64,11 @@ export class NextExpiryTracker {
    * while it runs, so the tracker takes their expiries into account too.
    */
   beginScan(): (earliestFound: number) => void {
-    if (this.#runningScans === 0) this.#earliestWritten = Number.POSITIVE_INFINITY
+    if (this.#runningScans === 0) this.#earliestExpiryWrittenDuringScan = Number.POSITIVE_INFINITY
     this.#runningScans += 1
     return (earliestFound) => {
       this.#runningScans -= 1
-      this.#earliest = Math.min(earliestFound, this.#earliestWritten)
+      this.#earliestExpiry = Math.min(earliestFound, this.#earliestExpiryWrittenDuringScan)
     }
   }
 }

@@ -3,14 +3,14 @@
 /** A point in a store's history: a revision, or a time in milliseconds since the epoch. */
 export type HistoryPoint = { readonly revision: number } | { readonly time: number }
 
-type QueryPoints = {
+type HistoryPointsOfQuery = {
   readonly at?: HistoryPoint | undefined
   readonly from?: HistoryPoint | undefined
   readonly to?: HistoryPoint | undefined
 }
 
 /** Returns the latest time among a query's `at`, `from` and `to`, or undefined if none of them is a time. */
-export function latestTimeOf({ at, from, to }: QueryPoints): number | undefined {
+export function latestTimeOf({ at, from, to }: HistoryPointsOfQuery): number | undefined {
   const times = [at, from, to].flatMap((point) =>
     point !== undefined && 'time' in point ? [point.time] : [],
   )

@@ -3,7 +3,7 @@
 //
 // A key lock must be harmless in a cluster with older members, so it has no command type of its own. The
 // request travels as a transaction without operations, under a token that no client can have. An older leader
-// logs that transaction, and every member refuses it. A leader that knows key locks logs `keyLockAccepted`
+// logs that transaction, and every member refuses it. A leader that knows key locks logs `noOpForAcceptedKeyLock`
 // instead.
 
 import type { Command } from './commands.ts'
@@ -34,13 +34,13 @@ export const maxLockedKeys = 128
  * The value of the `token` field in a key lock request. Real commands have a token's hash there, which is
  * longer, so this value never matches a real token.
  */
-const keyLockToken = 'hold'
+const keyLockTokenMarker = 'hold'
 
 /**
  * The command that the leader logs for an accepted key lock. It changes nothing, and has the outcome `done`
  * in every version.
  */
-export const keyLockAccepted: Command = { type: 'expire', records: [], tokens: [] }
+export const noOpForAcceptedKeyLock: Command = { type: 'expire', records: [], tokens: [] }
 
 export function keyLockCommand(request: KeyLockRequest): Command {
   const { store } = request
@@ -48,9 +48,9 @@ export function keyLockCommand(request: KeyLockRequest): Command {
   const value = Buffer.from(JSON.stringify({ ...request, keys: undefined }))
   return {
     type: 'transaction',
-    token: keyLockToken,
+    token: keyLockTokenMarker,
     if: [
-      { type: 'value', store, key: Buffer.from(keyLockToken), value },
+      { type: 'value', store, key: Buffer.from(keyLockTokenMarker), value },
       ...keys.map((key) => ({ type: 'exists', store, key, exists: true }) as const),
     ],
     // biome-ignore lint/suspicious/noThenProperty: the log's name for it; a command is never awaited.
@@ -61,7 +61,7 @@ export function keyLockCommand(request: KeyLockRequest): Command {
 
 /** Extracts the key lock request from a command. Returns undefined for any other command. */
 export function keyLockRequestOf(command: Command): KeyLockRequest | undefined {
-  if (command.type !== 'transaction' || command.token !== keyLockToken) return undefined
+  if (command.type !== 'transaction' || command.token !== keyLockTokenMarker) return undefined
   const [header, ...keyConditions] = command.if
   if (header?.type !== 'value') return undefined
   return { ...JSON.parse(Buffer.from(header.value).toString()), keys: keyConditions.map(({ key }) => key) }
@@ -73,5 +73,5 @@ export function keyLockRequestOf(command: Command): KeyLockRequest | undefined {
  * token's length.
  */
 export function mayBeKeyLock(bytes: Uint8Array): boolean {
-  return bytes[3] === 0xa0 + keyLockToken.length
+  return bytes[3] === 0xa0 + keyLockTokenMarker.length
 }

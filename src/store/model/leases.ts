@@ -1,7 +1,7 @@
 // The lease commands, their outcomes, and the status of a lease as readers see it (`safety.md`, rule 34).
 
 /** The expiry of a key that is attached to a lease: the key exists until the lease ends. */
-export type Leased = { readonly lease: string }
+export type LeaseExpiry = { readonly lease: string }
 
 /**
  * The lease commands. The node that receives the request generates the id of a new lease, because apply must
@@ -61,7 +61,7 @@ export function isLeaseId(value: unknown): value is string {
 
 /** Returns the id of the lease that a write's `ttl` names, or undefined if it names none. */
 export function leaseIdOfTtl(
-  ttl: Leased | { readonly until: number } | number | string | undefined,
+  ttl: LeaseExpiry | { readonly until: number } | number | string | undefined,
 ): string | undefined {
   return typeof ttl === 'object' && 'lease' in ttl ? ttl.lease : undefined
 }

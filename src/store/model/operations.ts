@@ -11,7 +11,7 @@ import { maxExpiryTime, maxReadBytes } from './bounds.ts'
 import type { FixedExpiry, Operation, Ttl } from './commands.ts'
 import { featureVersions, supports } from './features.ts'
 import type { Item } from './items.ts'
-import { isLeaseId, type Leased, leaseIdOfTtl } from './leases.ts'
+import { isLeaseId, type LeaseExpiry, leaseIdOfTtl } from './leases.ts'
 import type { OperationResult } from './outcomes.ts'
 import type { StoreDefinition } from './stores.ts'
 import type { Grant } from './tokens.ts'
@@ -25,10 +25,10 @@ export type NewRecord = Omit<Item, 'key' | 'leased'> & {
    * True if the record keeps the value of the record that it replaces, so that the value can stay on the
    * disk.
    */
-  readonly keepsValue?: boolean
+  readonly keepsPreviousValue?: boolean
 }
 
-type Expiry = Ttl | FixedExpiry | Leased
+type Expiry = Ttl | FixedExpiry | LeaseExpiry
 
 /**
  * The current record of a key. Its value is only available if the operation's `needsValue` asked for it. Each
@@ -41,7 +41,7 @@ export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
    * False if the command may not read the value, because its transaction has already reached the limit on
    * read bytes.
    */
-  readonly isReadable?: boolean
+  readonly mayReadValue?: boolean
 }
 
 /** The state that an operation's `decide` may read. */
@@ -89,7 +89,7 @@ type OperationDefinition = {
    * Whether the operation always increases the state's revision. If false, the operation increases the
    * revision only when its result has a `revision`.
    */
-  readonly takesRevision: boolean
+  readonly alwaysIncreasesRevision: boolean
 }
 
 type KeyOperationDefinition<Op> = OperationDefinition & {
@@ -135,7 +135,7 @@ const readOnlyDefaults = {
   firstVersion: 3,
   access: 'read',
   canGrowState: false,
-  takesRevision: false,
+  alwaysIncreasesRevision: false,
 } as const
 
 export const operations: OperationDefinitions = {
@@ -177,7 +177,7 @@ export const operations: OperationDefinitions = {
     firstVersion: 1,
     access: 'read-write',
     canGrowState: true,
-    takesRevision: true,
+    alwaysIncreasesRevision: true,
     requiredVersion: ({ ttl }) =>
       ttl === 'keep' ? featureVersions.keptTtl : ttl === undefined ? 1 : minVersionForTtl(ttl, 3),
     pack: ({ value, contentType, ttl }, version) =>
@@ -215,7 +215,7 @@ export const operations: OperationDefinitions = {
     firstVersion: 1,
     access: 'read-write',
     canGrowState: false,
-    takesRevision: true,
+    alwaysIncreasesRevision: true,
     decide(_, { currentRecord }) {
       const deleted = currentRecord !== undefined
       return { type: deleted ? 'remove' : 'nothing', result: { type: 'deleted', deleted } }
@@ -226,7 +226,7 @@ export const operations: OperationDefinitions = {
     firstVersion: 3,
     access: 'read-write',
     canGrowState: true,
-    takesRevision: true,
+    alwaysIncreasesRevision: true,
     requiredVersion: ({ ttl, strict }, commonVersion) =>
       Math.max(
         strict === true && supports(commonVersion, 'strictIncrement') ? featureVersions.strictIncrement : 0,
@@ -276,14 +276,14 @@ export const operations: OperationDefinitions = {
     firstVersion: 3,
     access: 'read-write',
     canGrowState: true,
-    takesRevision: false,
+    alwaysIncreasesRevision: false,
     requiredVersion: ({ ttl }) => minVersionForTtl(ttl),
     pack: ({ ttl }) => [packTtl(ttl)],
     unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
     needsValue: () => 'within-limit',
     decide({ ttl }, { currentRecord, lease: currentLease, revision, time, store, commandVersion }) {
       if (currentRecord === undefined) return { type: 'refused', code: 'no-such-key' }
-      if (currentRecord.isReadable === false) return { type: 'refused', code: 'result-too-large' }
+      if (currentRecord.mayReadValue === false) return { type: 'refused', code: 'result-too-large' }
       const requestedExpiry = expiresOf(ttl, time)
       // A client may request an expiry time in the past. In a store with history, the current log time is
       // used instead. Otherwise a read of the history would treat the key as expired at times when it still
@@ -320,7 +320,7 @@ export const operations: OperationDefinitions = {
     firstVersion: 3,
     access: 'read-write',
     canGrowState: false,
-    takesRevision: true,
+    alwaysIncreasesRevision: true,
   },
 }
 
@@ -330,7 +330,7 @@ export const operations: OperationDefinitions = {
  */
 export type ResultLayout<Field = string> = {
   /** The number that identifies the type of result. It must be unique among all results and outcomes. */
-  readonly kind: number
+  readonly typeCode: number
   /** The names of the result's boolean fields. */
   readonly booleanFields?: readonly Field[]
   /** The name and format of the result's numeric field. A field with the format `expiry` is optional. */
@@ -352,23 +352,23 @@ export type ResultLayout<Field = string> = {
  * An operation's result as it is stored for a retry. The items that `get` and `head` returned are not stored,
  * so these results become the type `recalled`.
  */
-export type RememberedResult = Exclude<OperationResult, { readonly item: unknown }>
+export type ResultKeptForRetries = Exclude<OperationResult, { readonly item: unknown }>
 
 export const resultLayouts: {
-  readonly [Result in RememberedResult as Result['type']]: ResultLayout<keyof Result>
+  readonly [Result in ResultKeptForRetries as Result['type']]: ResultLayout<keyof Result>
 } = {
-  set: { kind: 1, booleanFields: ['created', 'changed'], revisionRule: 'always' },
-  deleted: { kind: 2, booleanFields: ['deleted'], revisionRule: 'as-outcome' },
-  incremented: { kind: 5, numericField: ['value', 'int64'], revisionRule: 'as-outcome' },
+  set: { typeCode: 1, booleanFields: ['created', 'changed'], revisionRule: 'always' },
+  deleted: { typeCode: 2, booleanFields: ['deleted'], revisionRule: 'as-outcome' },
+  incremented: { typeCode: 5, numericField: ['value', 'int64'], revisionRule: 'as-outcome' },
   touched: {
-    kind: 6,
+    typeCode: 6,
     optionalFields: ['revision'],
     numericField: ['expires', 'expiry'],
     revisionRule: 'optional',
   },
-  rangeDeleted: { kind: 7, numericField: ['deleted', 'uint32'], revisionRule: 'as-outcome' },
-  exists: { kind: 32, booleanFields: ['exists'] },
-  recalled: { kind: 33, booleanFields: ['found'], numericField: ['revision', 'uint48'] },
+  rangeDeleted: { typeCode: 7, numericField: ['deleted', 'uint32'], revisionRule: 'as-outcome' },
+  exists: { typeCode: 32, booleanFields: ['exists'] },
+  recalled: { typeCode: 33, booleanFields: ['found'], numericField: ['revision', 'uint48'] },
 }
 
 /** The access that a token needs for an operation. */
@@ -481,7 +481,7 @@ export function withExpiry(
     createdRevision,
     expires,
     lease,
-    keepsValue: true,
+    keepsPreviousValue: true,
     get value() {
       const { value } = before
       assert(value !== undefined, 'A record can only get a new expiry if its value is readable')

@@ -58,7 +58,7 @@ export class Catalog {
   get listBytes(): ListBytes {
     return {
       tokens: this.#appliedState.tokens.bytes,
-      stores: this.#appliedState.stores.counts.named * estimatedBytesPerStore,
+      stores: this.#appliedState.stores.counts.namedStores * estimatedBytesPerStore,
     }
   }
 
@@ -74,7 +74,7 @@ export class Catalog {
   #withHistoryRange(status: StoreStatus): StoreStatus {
     return status.history === undefined
       ? status
-      : Object.assign(status, { reach: this.#appliedState.histories.reach(status.number) })
+      : Object.assign(status, { reach: this.#appliedState.histories.reachOfHistory(status.number) })
   }
 
   apps(): readonly AppStatus[] {

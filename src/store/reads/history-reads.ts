@@ -38,7 +38,7 @@ export class HistoryReads {
    * Limits the number of concurrent history reads. A request reserves memory only for its results, and not
    * for the rows that the read scans and skips. So only this limit bounds that memory.
    */
-  readonly #concurrentReads = new Semaphore(8)
+  readonly #readSemaphore = new Semaphore(8)
 
   constructor(options: HistoryReadsOptions) {
     this.#options = options
@@ -144,7 +144,7 @@ export class HistoryReads {
       return new HistoryView(database, { meta, header, tombstones }, () => this.#creationRevisionOf(store))
     }
     return (read) =>
-      this.#concurrentReads.run(() =>
+      this.#readSemaphore.run(() =>
         runGuardedRead(() => database.lock.read(async () => read(await openView()))),
       )
   }

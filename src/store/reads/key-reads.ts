@@ -28,7 +28,7 @@ export type KeyReadsOptions = {
   readonly database: StateLevel
   readonly overlay: Omit<Overlay, 'put'>
   readonly stores: StoreTable
-  readonly tombstones: Pick<TombstoneTable, 'all' | 'partsToRead'>
+  readonly tombstones: Pick<TombstoneTable, 'all' | 'subrangesToRead'>
   /** Returns the log time at or before which records count as expired (`model/expiry.ts`). */
   readonly expiryCutoff: () => number
   readonly runGuardedRead: GuardedRead
@@ -59,7 +59,7 @@ type MultiKeyRead = {
 }
 
 /** The facts that decide whether a record is visible: the expiry cutoff and the range tombstones. */
-type Visibility = { readonly expiryCutoff: number; readonly tombstones: readonly Tombstone[] }
+type RecordVisibility = { readonly expiryCutoff: number; readonly tombstones: readonly Tombstone[] }
 
 // While the disk is slow, the thread pool reads this many rows at a time.
 const keysPerThreadPoolRead = 16
@@ -127,7 +127,7 @@ export class KeyReads {
     })
   }
 
-  #visibility(): Visibility {
+  #visibility(): RecordVisibility {
     return { expiryCutoff: this.#options.expiryCutoff(), tombstones: this.#options.tombstones.all }
   }
 
@@ -294,7 +294,7 @@ const noPrefix = new Uint8Array()
 function visibleItem<Read extends ItemOrMetadata>(
   item: Read | undefined,
   name: string,
-  { expiryCutoff, tombstones }: Visibility,
+  { expiryCutoff, tombstones }: RecordVisibility,
 ): Read | undefined {
   return item === undefined || isExpired(item, expiryCutoff) || findHidingTombstone(tombstones, name, item)
     ? undefined

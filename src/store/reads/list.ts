@@ -47,10 +47,10 @@ type PageQuery = ListQuery &
     /** The range tombstones of the same state as the rows. */
     readonly tombstones: readonly Tombstone[]
     /**
-     * Returns the parts of a range that may contain visible rows (`TombstoneTable.partsToRead`). Default: the
+     * Returns the parts of a range that may contain visible rows (`TombstoneTable.subrangesToRead`). Default: the
      * whole range.
      */
-    readonly partsToRead?: (range: RecordRange) => readonly RecordRange[]
+    readonly subrangesToRead?: (range: RecordRange) => readonly RecordRange[]
     readonly maxSeeks?: number
     /** The page ends after this many rows that tombstones hide, even if it is empty. Default: no limit. */
     readonly maxHiddenRows?: number
@@ -89,9 +89,9 @@ export async function readPage(
     follows: pointerFilter(keyPrefix, query, isHidden),
   }
   const openIterator = (within: RecordRange) =>
-    tombstones.length === 0 || query.partsToRead === undefined
+    tombstones.length === 0 || query.subrangesToRead === undefined
       ? rows.iterator({ ...within, ...options })
-      : iteratorOverRanges(rows, query.partsToRead(within), options)
+      : iteratorOverRanges(rows, query.subrangesToRead(within), options)
   let iterator = openIterator(range)
   const items: ItemOrMetadata[] = []
   let discardedValueBytes = 0

@@ -40,11 +40,11 @@ type ListOptions = { readonly signal?: AbortSignal | undefined }
 type PageLimits = { readonly maxSeeks?: number; readonly maxHiddenRows?: number }
 
 /** The revision of a state, and the facts that decide which of its records are visible. */
-type Visibility = {
+type RecordVisibility = {
   readonly revision: number
   readonly expiryCutoff: number
   readonly tombstones: readonly Tombstone[]
-  readonly partsToRead: (range: RecordRange) => readonly RecordRange[]
+  readonly subrangesToRead: (range: RecordRange) => readonly RecordRange[]
 }
 
 /**
@@ -81,7 +81,7 @@ export class RangeReads {
     if (keyPrefix === undefined) throw noSuchStoreError(query.store)
     const readWithVisibility = async (
       rows: RangeIterableRows,
-      { revision, ...visibility }: Visibility,
+      { revision, ...visibility }: RecordVisibility,
       limits: PageLimits,
     ) => {
       const { endedEarly, ...page } = await readPage(
@@ -149,7 +149,7 @@ export class RangeReads {
     return hasTombstones ? this.#hiddenRowScanSlots.run(readFromCheckpoint) : readFromCheckpoint()
   }
 
-  async #visibilityOf(rows: Rows): Promise<Visibility> {
+  async #visibilityOf(rows: Rows): Promise<RecordVisibility> {
     const meta = await readMeta(rows)
     const tombstones = await readTombstones(rows, meta, this.#options.tombstones.all)
     return this.#visibility(
@@ -159,9 +159,10 @@ export class RangeReads {
     )
   }
 
-  #visibility(revision: number, expiryCutoff: number, tombstones: readonly Tombstone[]): Visibility {
-    const partsToRead = (range: RecordRange) => this.#options.tombstones.partsToRead(range, tombstones)
-    return { revision, expiryCutoff, tombstones, partsToRead }
+  #visibility(revision: number, expiryCutoff: number, tombstones: readonly Tombstone[]): RecordVisibility {
+    const subrangesToRead = (range: RecordRange) =>
+      this.#options.tombstones.subrangesToRead(range, tombstones)
+    return { revision, expiryCutoff, tombstones, subrangesToRead }
   }
 
   /**
@@ -305,7 +306,7 @@ async function readSinglePage(
   rows: Rows,
   resolvedRanges: readonly { readonly keyPrefix: KeyPrefix; readonly range: KeyRange }[],
   size: PageSize,
-  { revision, ...visibility }: Visibility,
+  { revision, ...visibility }: RecordVisibility,
 ): Promise<ConsistentRead<ItemOrMetadata> | undefined> {
   const pagesRead: ItemOrMetadata[][] = []
   const remainingLimits = { ...size }

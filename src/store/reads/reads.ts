@@ -35,8 +35,8 @@ export function readsOf(options: ReadsOptions): Reads {
   const { database, runGuardedRead, flush, rangeReads, checkUsable } = options
   const keyReads = new KeyReads(options)
   const historyReads = new HistoryReads(options)
-  const lostValues: WatchLogLoss = { through: 0, trimmedThroughByStore: new Map() }
-  const historyValues = historyReads.writtenValues.bind(historyReads)
+  const lostValues: WatchLogLoss = { lostThroughRevision: 0, trimmedThroughByStore: new Map() }
+  const findValuesInHistory = historyReads.writtenValues.bind(historyReads)
   return {
     // The cast is safe, because without a limit on bytes every item has its value.
     get: async (store, key) => (await keyReads.getAll(store, [key], {}))[0] as Item | undefined,
@@ -62,7 +62,7 @@ export function readsOf(options: ReadsOptions): Reads {
       await flush()
       checkUsable()
       return openWatchLog(
-        { level: database, guardRead: runGuardedRead, loss: lostValues, historyValues },
+        { level: database, guardRead: runGuardedRead, loss: lostValues, findValuesInHistory },
         options.watchLog.durableRange,
         store,
       )

@@ -22,7 +22,7 @@ import { pickInOrder, type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 const rowFormat = 1
 export const changeTypes = ['set', 'delete', 'expire'] as const
-const storageKinds = [undefined, 'inline', 'moved', 'purged'] as const
+const replacedRecordStorageKinds = [undefined, 'inline', 'moved', 'purged'] as const
 
 export type RecordMetadata = Omit<ItemMetadata, 'key'>
 
@@ -77,7 +77,7 @@ export function writeChange(
 ): number {
   const author = authorBytes(by)
   row[start] = changeTypes.indexOf(type)
-  row[start + 1] = storageKinds.indexOf(before?.storage)
+  row[start + 1] = replacedRecordStorageKinds.indexOf(before?.storage)
   let at = putBytes(row, putUint16(row, putUint48(row, start + 2, time), author.length), author)
   if (after !== undefined) {
     at = putUint32(row, putUint48(row, at, after.expires ?? 0), after.size)
@@ -131,7 +131,7 @@ export function decodeChange(key: Uint8Array, value: Uint8Array): StoredChange {
 
 /** Whether the change at the offset `at` has its replaced record in `historyValues`. */
 export function hasMovedRecord(row: Buffer, at: number): boolean {
-  return storageKinds[row.readUInt8(at + 1)] === 'moved'
+  return replacedRecordStorageKinds[row.readUInt8(at + 1)] === 'moved'
 }
 
 export function readChange(row: Buffer, revision: number): StoredChange {
@@ -151,7 +151,7 @@ export function readChange(row: Buffer, revision: number): StoredChange {
     }
     at = end
   }
-  const storage = storageKinds[row.readUInt8(1)]
+  const storage = replacedRecordStorageKinds[row.readUInt8(1)]
   const before = storage && decodeReplaced(storage, row.subarray(at))
   return { type, revision, time: row.readUIntBE(2, 6), by, before, after }
 }

@@ -34,7 +34,7 @@ export const { encode: encodeLeasedKey, decode: decodeLeasedKey } = tableCodec(
     lease: text('hex', 16),
     /** The revision of the attached record, and the size of its value. */
     revision: u48,
-    size: u32,
+    valueBytes: u32,
   },
 )
 

@@ -97,7 +97,7 @@ export const replicatedRange: { readonly gte: Buffer } = { gte: Buffer.from([loc
 // The key range of the local rows that record the numbers of recent LevelDB batches. The rows form a ring:
 // the key is a u16 slot below 0x8000, and each batch overwrites the next slot with its number. A gap in the
 // numbers reveals that LevelDB has lost a batch (`engine/writer.ts`).
-export const batchSlotsRange: { readonly gte: Buffer; readonly lt: Buffer } = {
+export const batchNumberRowsRange: { readonly gte: Buffer; readonly lt: Buffer } = {
   gte: Buffer.from([localTable, 0, 0]),
   lt: Buffer.from([localTable, 0x80]),
 }
@@ -136,7 +136,7 @@ export const watchLogTables = {
  * each batch's number into the marker. Older builds do neither. So a marker without the last batch's number
  * shows that an older build has written since.
  */
-export const singleVersionKey: Buffer = Buffer.from([localTable, 0x86])
+export const singleVersionMarkerKey: Buffer = Buffer.from([localTable, 0x86])
 
 /** Whether this is the key of a replaced record that the watch log keeps. */
 export function isReplacedRecordKey(rowKey: Uint8Array): boolean {
@@ -514,9 +514,9 @@ export function unsealJson(key: Uint8Array, value: Uint8Array, format = jsonForm
 }
 
 /** Identifies a LevelDB batch: its number, and the last log entry that it includes. */
-export type BatchRow = { readonly number: number; readonly lastApplied: number }
+export type BatchMarker = { readonly number: number; readonly lastApplied: number }
 
-export function encodeBatch(slot: number, batch: BatchRow): SealedRow {
+export function encodeBatch(slot: number, batch: BatchMarker): SealedRow {
   assert(slot < 0x8000, 'Slots lie below the other local rows')
   return encodeBatchMarker(Buffer.from([localTable, slot >> 8, slot & 255]), batch)
 }
@@ -525,12 +525,12 @@ export function encodeBatch(slot: number, batch: BatchRow): SealedRow {
  * Encodes and decodes a batch marker: a local row that contains a batch's number and last log index. The
  * caller chooses the row's key.
  */
-export const { encode: encodeBatchMarker, decode: decodeBatchMarker } = sealedRowCodec<BatchRow>(1, {
+export const { encode: encodeBatchMarker, decode: decodeBatchMarker } = sealedRowCodec<BatchMarker>(1, {
   number: u48,
   lastApplied: u48,
 })
 
-export function decodeBatch(key: Uint8Array, value: Uint8Array): BatchRow & { readonly slot: number } {
+export function decodeBatch(key: Uint8Array, value: Uint8Array): BatchMarker & { readonly slot: number } {
   return { slot: asBuffer(key).readUInt16BE(1), ...decodeBatchMarker(key, value) }
 }
 
@@ -540,12 +540,12 @@ export function decodeBatch(key: Uint8Array, value: Uint8Array): BatchRow & { re
  */
 export type SnapshotLoadingRow = Digest & { readonly term: number; readonly after: Uint8Array | undefined }
 
-export function encodeLoading({ index, term, digest, after }: SnapshotLoadingRow): SealedRow {
+export function encodeSnapshotLoading({ index, term, digest, after }: SnapshotLoadingRow): SealedRow {
   const hex = after === undefined ? undefined : asBuffer(after).toString('hex')
   return sealJson(snapshotLoadingKey, { index, term, digest, after: hex })
 }
 
-export function decodeLoading(value: Uint8Array): SnapshotLoadingRow {
+export function decodeSnapshotLoading(value: Uint8Array): SnapshotLoadingRow {
   const { after, ...snapshotPosition } = unsealJson(snapshotLoadingKey, value) as Digest & {
     term: number
     after?: string

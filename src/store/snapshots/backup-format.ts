@@ -185,7 +185,7 @@ export type HeaderSource = Omit<BackupHeader, 'tokens'> & {
 }
 
 /** Yields the opening bytes and the header frame of a backup. Returns a digest that covers the header. */
-async function* encodeOpening(
+async function* encodeFirstLineAndHeader(
   { tokens, ...fields }: HeaderSource,
   timeSlice: TimeSlice,
 ): AsyncGenerator<Uint8Array, BackupDigest> {
@@ -222,7 +222,7 @@ export async function* encodeBackup(
   pages: AsyncIterable<readonly BackupRow[]>,
   clock: Clock = realClock,
 ): AsyncGenerator<Uint8Array, void> {
-  const digest = yield* encodeOpening(header, new TimeSlice(clock))
+  const digest = yield* encodeFirstLineAndHeader(header, new TimeSlice(clock))
   let chunk = Buffer.alloc(0)
   let chunkSize = 0
   let rowCount = 0

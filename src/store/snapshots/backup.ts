@@ -68,11 +68,11 @@ async function readTables(rows: Rows): Promise<BackupTables> {
     if (isOpen(store)) stores.set(store.number, store)
   }
   for await (const [rowKey, value] of rows.iterator(tableRange('leasedKeys'))) {
-    const { name, size } = decodeLeasedKey(rowKey, value)
+    const { name, valueBytes } = decodeLeasedKey(rowKey, value)
     const { store: storeNumber, key } = splitRowName(name)
     const store = stores.get(storeNumber)
     if (store !== undefined)
-      stores.set(storeNumber, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
+      stores.set(storeNumber, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - valueBytes })
   }
   const meta = await readMeta(rows)
   return { stores: [...stores.values()], meta, tombstones: await readTombstones(rows, meta) }

@@ -43,7 +43,7 @@ export type SnapshotPosition = { readonly key: Uint8Array; readonly sentBytes: n
  */
 export type ChunkContent = {
   /** The log index of the snapshot. */
-  readonly index: number
+  readonly snapshotIndex: number
   readonly after: SnapshotCursor | undefined
   readonly next: SnapshotCursor | undefined
   readonly fragments: readonly RowFragment[]
@@ -126,7 +126,7 @@ const fragmentsLayout: Layout<readonly RowFragment[]> = {
 }
 
 const chunkLayout = struct<ChunkContent>({
-  index: u48,
+  snapshotIndex: u48,
   after: cursorLayout,
   next: cursorLayout,
   fragments: fragmentsLayout,

@@ -13,7 +13,7 @@ import { realDisk } from '../disk/real-disk.ts'
 import type { Checkpoint } from '../engine/level.ts'
 import { readLastBatch } from '../engine/writer.ts'
 import { corruptStateError, StateCorruptError } from '../rows/record.ts'
-import { decodeBatchMarker, digestOf, type Meta, singleVersionKey } from '../rows/rows.ts'
+import { decodeBatchMarker, digestOf, type Meta, singleVersionMarkerKey } from '../rows/rows.ts'
 import type { Chunk } from './chunk.ts'
 import { type ExpectedState, type StateLoaderOptions, verifyAndMarkComplete } from './loader.ts'
 import type { VerifiedState, VerifyOptions } from './verify.ts'
@@ -93,14 +93,14 @@ export async function adoptReceivedFiles(
   options: VerifyOptions = {},
 ): Promise<VerifiedState> {
   const lastWriteBatch = await readLastBatch(level)
-  const singleVersionMarker = await level.get(singleVersionKey)
+  const singleVersionMarker = await level.get(singleVersionMarkerKey)
   // Refuse files that may contain two versions of one key, because a later compaction could bring the older
   // version back. The single-version marker rules that out, but only if it has the number of the last write
-  // batch (see `singleVersionKey`).
+  // batch (see `singleVersionMarkerKey`).
   if (
     lastWriteBatch === undefined ||
     singleVersionMarker === undefined ||
-    decodeBatchMarker(singleVersionKey, singleVersionMarker).number !== lastWriteBatch.number
+    decodeBatchMarker(singleVersionMarkerKey, singleVersionMarker).number !== lastWriteBatch.number
   ) {
     throw new StateCorruptError(
       'The files of the snapshot were written while a snapshot of LevelDB was open.',

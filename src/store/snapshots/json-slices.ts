@@ -46,13 +46,13 @@ export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<
  * of those lists. The outline and each item are parsed without yielding, so these two counts bound the
  * longest pause.
  */
-export type JsonParts = { all: number; outline: number; item: number }
+export type JsonPartCounts = { all: number; outline: number; item: number }
 
 /**
  * Counts the lists, objects and commas outside of strings, which estimates how many values parsing would
  * create.
  */
-export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonParts> {
+export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonPartCounts> {
   const counts = { all: 0, outline: 0, item: 0 }
   let depth = 0
   let nextYieldOffset = sliceBytes

@@ -7,15 +7,15 @@ import { type Clock, realClock } from '../../runtime/clock.ts'
 import { isDiskFull } from '../disk/disk.ts'
 import { classifyLevelError } from '../engine/failure.ts'
 import type { Checkpoint, StateLevel } from '../engine/level.ts'
-import { readLastBatch, singleVersionRow, slotRowOf, writeBatch } from '../engine/writer.ts'
+import { batchNumberRowOf, readLastBatch, singleVersionMarkerRow, writeBatch } from '../engine/writer.ts'
 import { maxRowBytes } from '../model/bounds.ts'
 import { StateCorruptError } from '../rows/record.ts'
 import {
   cleanCloseKey,
   type Digest,
-  decodeLoading,
+  decodeSnapshotLoading,
   encodeBatchMarker,
-  encodeLoading,
+  encodeSnapshotLoading,
   type SealedRow,
   snapshotLoadingKey,
 } from '../rows/rows.ts'
@@ -105,7 +105,7 @@ export class StateLoader {
         return new StateLoader(options, { lastBatch: 0, after: undefined })
       }
       const loadingRow = await level.get(snapshotLoadingKey)
-      const loadingProgress = loadingRow === undefined ? undefined : decodeLoading(loadingRow)
+      const loadingProgress = loadingRow === undefined ? undefined : decodeSnapshotLoading(loadingRow)
       const { index, term, digest } = loadingProgress ?? {}
       if (index !== expected.index || term !== expected.term || digest !== expected.digest) {
         throw new StateCorruptError('The database holds rows that do not belong to this snapshot.')
@@ -189,11 +189,11 @@ export class StateLoader {
    * Joins a chunk's fragments into rows. Returns the complete rows, and the row that is still incomplete.
    * Does not change the loader.
    */
-  #joinFragments({ index, after, fragments, next }: ChunkContent): ReassembledRows {
+  #joinFragments({ snapshotIndex, after, fragments, next }: ChunkContent): ReassembledRows {
     if (this.#isComplete) throw new ChunkRefusedError('The snapshot is already complete.')
-    if (index !== this.#options.expected.index) {
+    if (snapshotIndex !== this.#options.expected.index) {
       throw new ChunkRefusedError(
-        `A chunk of the snapshot at index ${index} arrived, but index ${this.#options.expected.index} is being loaded.`,
+        `A chunk of the snapshot at index ${snapshotIndex} arrived, but index ${this.#options.expected.index} is being loaded.`,
       )
     }
     if (!isSameOrAbsent(after, this.#resumeCursor))
@@ -240,11 +240,11 @@ export class StateLoader {
   async #write(rows: readonly SealedRow[], lastKey: Uint8Array | undefined): Promise<void> {
     const batchNumber = this.#lastBatchNumber + 1
     const after = lastKey === undefined ? undefined : cursorAfter(lastKey)
-    const loadingProgress = encodeLoading({ ...this.#options.expected, after })
+    const loadingProgress = encodeSnapshotLoading({ ...this.#options.expected, after })
     const batchInfo = { number: batchNumber, lastApplied: 0 }
     await writeBatch(
       this.#options.level,
-      [...rows, loadingProgress, singleVersionRow(batchInfo), slotRowOf(batchInfo)],
+      [...rows, loadingProgress, singleVersionMarkerRow(batchInfo), batchNumberRowOf(batchInfo)],
       this.#options.clock,
     )
     this.#lastBatchNumber = batchNumber
@@ -267,8 +267,8 @@ export async function verifyAndMarkComplete(
   const rows = [
     { key: snapshotLoadingKey, value: undefined },
     encodeBatchMarker(cleanCloseKey, batchInfo),
-    singleVersionRow(batchInfo),
-    slotRowOf(batchInfo),
+    singleVersionMarkerRow(batchInfo),
+    batchNumberRowOf(batchInfo),
   ]
   await writeBatch(level, rows, clock)
   return verifiedState

@@ -6,10 +6,10 @@ import type { Clock } from '../../runtime/clock.ts'
 import { classifyLevelError } from '../engine/failure.ts'
 import type { StateLevel } from '../engine/level.ts'
 import {
+  batchNumberRowOf,
   hasSingleVersionMarker,
   readLastBatch,
-  singleVersionRow,
-  slotRowOf,
+  singleVersionMarkerRow,
   writeBatch,
 } from '../engine/writer.ts'
 import { revisionAfterLoss } from '../model/revisions.ts'
@@ -44,14 +44,14 @@ export async function reassignCluster(
   const meta = await readMeta(level).catch(rejectAsReadFailure)
   if (meta.clusterId === clusterId) return
   const nextBatch = { number: lastWriteBatch.number + 1, lastApplied: lastWriteBatch.lastApplied }
-  // The single-version marker (see `singleVersionKey`) is valid only if it has the number of the last write
+  // The single-version marker (see `singleVersionMarkerKey`) is valid only if it has the number of the last write
   // batch. This function writes a new batch, so it renews a valid marker. An outdated marker must stay
   // outdated: it tells the next start that an earlier version of Trivet has written to this database.
   const singleVersionRows = (await hasSingleVersionMarker(level, lastWriteBatch).catch(rejectAsReadFailure))
-    ? [singleVersionRow(nextBatch)]
+    ? [singleVersionMarkerRow(nextBatch)]
     : []
   const revision = revisionAfterLoss({ lastKnownRevision: meta.revision, time: bootstrappedAt })
   // The periodic digest is removed, because it describes the old cluster's state.
   const newMetaRow = encodeMeta({ ...meta, clusterId, configuration, revision, periodicDigest: undefined })
-  await writeBatch(level, [newMetaRow, ...singleVersionRows, slotRowOf(nextBatch)], clock)
+  await writeBatch(level, [newMetaRow, ...singleVersionRows, batchNumberRowOf(nextBatch)], clock)
 }

@@ -19,8 +19,8 @@ import {
   decodeMeta,
   decodeStore,
   digestOf,
-  encodeLoading,
   encodeMeta,
+  encodeSnapshotLoading,
   isRecord,
   localTable,
   type Meta,
@@ -59,7 +59,7 @@ export type SalvageSurvey = {
   /** The number of readable keys. */
   readonly keys: number
   /** The names of the stores, by number. */
-  readonly stores: ReadonlyMap<number, string>
+  readonly storeNameByNumber: ReadonlyMap<number, string>
 }
 
 /** The copy is written in batches of about this many bytes. */
@@ -86,7 +86,7 @@ export async function surveyState(
       storeNameByNumber.set(number, definition.name)
     }
   }
-  return meta && { meta, isComplete: rowHashSum.hex === meta.sum, keys: keyCount, stores: storeNameByNumber }
+  return meta && { meta, isComplete: rowHashSum.hex === meta.sum, keys: keyCount, storeNameByNumber }
 }
 
 /**
@@ -104,7 +104,7 @@ export async function copyState(
   const survivingRows = readableRows(source, () => {})
   const rowHashSum = new RowSum()
   let { nextStore } = survey.meta
-  let rowsToWrite = [encodeLoading({ ...digestOf(survey.meta), term, after: undefined })]
+  let rowsToWrite = [encodeSnapshotLoading({ ...digestOf(survey.meta), term, after: undefined })]
   let unwrittenBytes = 0
   for await (const row of survey.isComplete
     ? survivingRows
@@ -167,9 +167,9 @@ async function* readableRows(
   const timeSlice = new TimeSlice(clock)
   const onCorruption = (range: CorruptFileRange) => onLoss({ type: 'range', ...range })
   try {
-    for await (const { key, values } of salvageLevel({ disk, directory, onCorruption })) {
+    for await (const { key, valuesNewestFirst } of salvageLevel({ disk, directory, onCorruption })) {
       signal?.throwIfAborted()
-      const [newestVersion, previousVersion] = values
+      const [newestVersion, previousVersion] = valuesNewestFirst
       if (timeSlice.isOverAfter(key.length + (newestVersion?.length ?? 0))) await timeSlice.yield()
       if (newestVersion === undefined || (key[0] ?? localTable) === localTable) continue
       const value = await readVerifiedRow(key, newestVersion, valueFiles)

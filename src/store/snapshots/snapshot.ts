@@ -51,7 +51,7 @@ export class StateSnapshot {
   readonly digest: string
   readonly #options: StateSnapshotOptions
   /** Caches the row that is being sent in fragments, so that it is not read again for each fragment. */
-  #splitRow: { readonly key: Uint8Array; readonly value: Uint8Array } | undefined
+  #cachedFragmentedRow: { readonly key: Uint8Array; readonly value: Uint8Array } | undefined
   readonly #rowHashSum = new RowHashAccumulator()
   /**
    * The rows are hashed while they are sent, so that `verify` need not read them again. This is the cursor up
@@ -115,10 +115,10 @@ export class StateSnapshot {
         readPages(rows, range, maxBytes, () => builder.estimatedRowsToFill),
       )
     }
-    this.#splitRow = builder.splitRow
+    this.#cachedFragmentedRow = builder.fragmentedRow
     const { fragments, next } = builder
     this.#addToRowHashSum(after, { fragments, next, continuedRow: partlySentRow })
-    return { ...encodeChunk({ index: this.index, after, next, fragments }), next }
+    return { ...encodeChunk({ snapshotIndex: this.index, after, next, fragments }), next }
   }
 
   async #fillChunk(builder: ChunkBuilder, read: ReturnType<typeof readPages>): Promise<void> {
@@ -133,8 +133,9 @@ export class StateSnapshot {
   /** Returns the row of which the first `offset` bytes have been sent. */
   async #partlySentRow(key: Uint8Array, offset: number): Promise<SnapshotRow & { readonly offset: number }> {
     const { rows } = this.#options
-    const isCached = this.#splitRow !== undefined && Buffer.compare(this.#splitRow.key, key) === 0
-    const value = isCached ? this.#splitRow?.value : await rows.get(key)
+    const isCached =
+      this.#cachedFragmentedRow !== undefined && Buffer.compare(this.#cachedFragmentedRow.key, key) === 0
+    const value = isCached ? this.#cachedFragmentedRow?.value : await rows.get(key)
     if (value === undefined || offset >= value.length) {
       throw new ChunkRefusedError('The cursor does not belong to this snapshot.')
     }
@@ -178,7 +179,7 @@ class ChunkBuilder {
   #endPosition: SnapshotPosition | undefined
   #hasMoreRows = false
   /** The row that did not fit into the chunk completely, if any. */
-  splitRow: SnapshotRow | undefined
+  fragmentedRow: SnapshotRow | undefined
 
   constructor(capacityBytes: number) {
     this.#capacityBytes = capacityBytes
@@ -223,7 +224,7 @@ class ChunkBuilder {
     this.fragments.push({ key, valueSize: value.length, offset, bytes })
     this.#bytesLeft -= overheadBytes + bytes.length
     this.#endPosition = { key, sentBytes: fitsCompletely ? undefined : offset + bytes.length }
-    this.splitRow = fitsCompletely ? undefined : { key, value }
+    this.fragmentedRow = fitsCompletely ? undefined : { key, value }
     return fitsCompletely
   }
 }

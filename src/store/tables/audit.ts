@@ -15,7 +15,7 @@ type RecordWithSize = { readonly record: StoredRecord; readonly bytes: number }
  * The audit entries that share one size limit, oldest first, and their total size in bytes. A group is either
  * an account, or a pool of accounts (admins or others).
  */
-type EntryGroup = { readonly entries: Set<RecordWithSize>; bytes: number }
+type QuotaGroup = { readonly entries: Set<RecordWithSize>; bytes: number }
 
 /** Decodes a row of the audit log. Throws `StateCorruptError` if the row is corrupt. */
 export function decodeAuditRecord(key: Uint8Array, value: Uint8Array): StoredRecord {
@@ -25,7 +25,7 @@ export function decodeAuditRecord(key: Uint8Array, value: Uint8Array): StoredRec
 export class AuditTable {
   readonly #limits: Limits
   readonly #entries = new Set<RecordWithSize>()
-  readonly #groups = new Map<string, EntryGroup>()
+  readonly #quotaGroups = new Map<string, QuotaGroup>()
   readonly #dirtyRows = new Map<number, Row>()
   /**
    * The id of the newest entry. It is not stored separately, because the newest entry is never evicted, so
@@ -42,9 +42,9 @@ export class AuditTable {
     const sizedRecord = { record: decodeAuditRecord(key, value), bytes: value.length }
     this.#entries.add(sizedRecord)
     this.#lastId = sizedRecord.record.id
-    for (const [name] of groupsOf(sizedRecord.record)) {
-      const group = this.#groups.get(name) ?? { entries: new Set(), bytes: 0 }
-      this.#groups.set(name, group)
+    for (const [name] of quotaGroupsOf(sizedRecord.record)) {
+      const group = this.#quotaGroups.get(name) ?? { entries: new Set(), bytes: 0 }
+      this.#quotaGroups.set(name, group)
       group.entries.add(sizedRecord)
       group.bytes += sizedRecord.bytes
     }
@@ -70,8 +70,8 @@ export class AuditTable {
     })
     this.#dirtyRows.set(id, { key, value })
     const record = this.load(key, value)
-    for (const [name, limit] of groupsOf(record))
-      this.#evictUntilWithinLimit(this.#groups.get(name), this.#limits[limit])
+    for (const [name, limit] of quotaGroupsOf(record))
+      this.#evictUntilWithinLimit(this.#quotaGroups.get(name), this.#limits[limit])
     return record
   }
 
@@ -96,7 +96,7 @@ export class AuditTable {
     return rows
   }
 
-  #evictUntilWithinLimit(group: EntryGroup | undefined, limit: number): void {
+  #evictUntilWithinLimit(group: QuotaGroup | undefined, limit: number): void {
     if (group === undefined) return
     for (const oldestEntry of group.entries) {
       if (group.bytes <= limit || oldestEntry.record.id === this.#lastId) return
@@ -110,10 +110,10 @@ export class AuditTable {
     // If the evicted entry has not been written to LevelDB yet, just drop its pending write. Otherwise queue
     // a delete. Dropping also keeps the map of pending rows bounded.
     if (!this.#dirtyRows.delete(id)) this.#dirtyRows.set(id, { key: auditRowKeyOf(id), value: undefined })
-    for (const [name] of groupsOf(sizedRecord.record)) {
-      const group = this.#groups.get(name)
+    for (const [name] of quotaGroupsOf(sizedRecord.record)) {
+      const group = this.#quotaGroups.get(name)
       if (group?.entries.delete(sizedRecord)) group.bytes -= sizedRecord.bytes
-      if (group?.bytes === 0) this.#groups.delete(name)
+      if (group?.bytes === 0) this.#quotaGroups.delete(name)
     }
   }
 }
@@ -122,7 +122,7 @@ export class AuditTable {
  * Returns the two groups whose size limits a record counts against: its token's account, and its pool (admins
  * or others). The account comes first, so that a full account evicts only its own entries.
  */
-function groupsOf({
+function quotaGroupsOf({
   pool,
   account,
 }: AuditRecord): readonly (readonly [name: string, limit: 'auditAccountBytes' | 'auditPoolBytes'])[] {

@@ -15,7 +15,7 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
 import { compareLogPoints, type LogPoint, logPointLayout } from './log-point.ts'
-import { overloaded, UsageCounter, type WriteSender } from './shares.ts'
+import { overloadedRefusal, UsageCounter, type WriteSender } from './shares.ts'
 
 /**
  * Returns the row key for an idempotency key: 128 bits of a hash over the principal and the key. So every key
@@ -38,19 +38,19 @@ export function isOutcomeKept(outcome: Outcome): boolean {
 /** The data that is kept in memory for each idempotency key. It takes less than 200 bytes. */
 type TrackedIdempotencyKey = {
   /** The name of the key's row. */
-  readonly name: string
+  readonly rowName: string
   /**
    * The hash with which the row counts in the state's digest. Deleting a row must subtract that hash, so
    * keeping it saves a read.
    */
-  readonly hash: RowHash
+  readonly rowHash: RowHash
   readonly identity: string
   readonly team: string
   readonly logPoint: LogPoint
 }
 
 /** A row to delete: its name, and its hash in the state's digest. */
-export type ExpiredRow = Pick<TrackedIdempotencyKey, 'name' | 'hash'>
+export type ExpiredRow = Pick<TrackedIdempotencyKey, 'rowName' | 'rowHash'>
 
 export const idempotencyRows = sealedRowCodec(2, {
   logPoint: logPointLayout,
@@ -104,7 +104,7 @@ export class IdempotencyKeys {
     ) {
       if (!this.#isExpired(trackedKey.logPoint, time)) break
       this.#firstLiveIndex += 1
-      this.#expiredKeys.set(trackedKey.name, trackedKey)
+      this.#expiredKeys.set(trackedKey.rowName, trackedKey)
       this.#updateCounts(trackedKey, -1)
     }
     if (this.#firstLiveIndex <= this.#liveKeys.length / 2) return
@@ -117,7 +117,7 @@ export class IdempotencyKeys {
     const removedKeys: TrackedIdempotencyKey[] = []
     for (const trackedKey of this.#expiredKeys.values()) {
       if (removedKeys.length >= limit) break
-      this.#expiredKeys.delete(trackedKey.name)
+      this.#expiredKeys.delete(trackedKey.rowName)
       removedKeys.push(trackedKey)
     }
     return removedKeys
@@ -148,16 +148,18 @@ export class IdempotencyKeys {
     const limits = this.#limits
     const limit = limits.tokenIdempotencyKeys
     if (this.#keyCountByIdentity.usageOf(owner.identity) >= limit)
-      return overloaded('idempotency keys of a principal', limit)
+      return overloadedRefusal('idempotency keys of a principal', limit)
     if (!hasTeamLimits) return undefined
     const keyLimits = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
     if (subjectShare !== undefined) {
       const subjectLimit = limitForShare(keyLimits.team, subjectShare)
       if (this.#keyCountBySubject.usageOf(subjectKeyOf(owner) ?? '') >= subjectLimit)
-        return overloaded('idempotency keys of a subject', subjectLimit)
+        return overloadedRefusal('idempotency keys of a subject', subjectLimit)
     }
     const exceededScope = this.#keyCountByTeam.exceededLimit(owner.team, 1, keyLimits)
-    return exceededScope && overloaded(`idempotency keys of a ${exceededScope}`, keyLimits[exceededScope])
+    return (
+      exceededScope && overloadedRefusal(`idempotency keys of a ${exceededScope}`, keyLimits[exceededScope])
+    )
   }
 
   /** Adds an idempotency key that `recall` found to be new. Returns the row to write. */
@@ -172,7 +174,13 @@ export class IdempotencyKeys {
   }
 
   #add(name: string, hash: RowHash, { logPoint, owner }: IdempotencyRowContent): void {
-    this.#liveKeys.push({ name, hash, identity: owner.identity, team: owner.team, logPoint })
+    this.#liveKeys.push({
+      rowName: name,
+      rowHash: hash,
+      identity: owner.identity,
+      team: owner.team,
+      logPoint,
+    })
     this.#updateCounts(owner, 1)
   }
 

@@ -23,7 +23,7 @@ import { isOpen, type StoreTable } from './stores.ts'
 /** A lease in memory. `keys` has the row names of the attached records. */
 export type OpenLease = Omit<LeaseRow, 'expires'> & { expires: number; readonly keys: Set<string> }
 
-type KeyAttachment = { readonly lease: OpenLease; readonly revision: number; readonly size: number }
+type KeyAttachment = { readonly lease: OpenLease; readonly revision: number; readonly valueBytes: number }
 
 /** The counts that `leaseLimits` restricts. */
 export type LeaseUsage = { leases: number; keys: number; keyBytes: number; valueBytes: number }
@@ -32,7 +32,7 @@ export function emptyLeaseUsage(): LeaseUsage {
   return { leases: 0, keys: 0, keyBytes: 0, valueBytes: 0 }
 }
 
-/** Adds a record with a value of `size` bytes to the usage, or subtracts it if `sign` is -1. */
+/** Adds a record with a value of `valueBytes` bytes to the usage, or subtracts it if `sign` is -1. */
 export function countKey(usage: LeaseUsage, name: string, valueBytes: number, sign: 1 | -1): void {
   usage.keys += sign
   usage.keyBytes += sign * keySizeOfRowName(name)
@@ -49,7 +49,7 @@ export class LeaseTable {
   readonly #rowWriter: RowWriter
   readonly #leases = new Map<string, OpenLease>()
   /** The lease, revision and value size of each leased record, by the record's row name. */
-  readonly #attachments = new Map<string, KeyAttachment>()
+  readonly #attachmentByRowName = new Map<string, KeyAttachment>()
   readonly #totalUsage = emptyLeaseUsage()
   readonly #usageByTeam = new Map<string, LeaseUsage>()
   readonly #usageBySubject = new Map<string, LeaseUsage>()
@@ -73,10 +73,10 @@ export class LeaseTable {
 
   /** Loads the row that attaches a key to its lease. Call it after all leases are loaded. */
   loadKey(key: Uint8Array, value: Uint8Array): void {
-    const { name, lease: id, revision, size } = decodeLeasedKey(key, value)
+    const { name, lease: id, revision, valueBytes } = decodeLeasedKey(key, value)
     const lease = this.#leases.get(id)
     if (lease === undefined) throw corruptStateError(`the lease ${id} is missing`)
-    this.#attach(name, { lease, revision, size })
+    this.#attach(name, { lease, revision, valueBytes })
   }
 
   get totalUsage(): Readonly<LeaseUsage> {
@@ -100,7 +100,7 @@ export class LeaseTable {
 
   /** The id of the lease that the record with this row name is attached to. */
   leaseOf(name: string): string | undefined {
-    return this.#attachments.get(name)?.lease.id
+    return this.#attachmentByRowName.get(name)?.lease.id
   }
 
   add(row: LeaseRow): void {
@@ -133,7 +133,7 @@ export class LeaseTable {
       | { readonly lease?: string | undefined; readonly revision: number; readonly value: Uint8Array }
       | undefined,
   ): void {
-    const previousAttachment = this.#attachments.get(name)
+    const previousAttachment = this.#attachmentByRowName.get(name)
     const previousRow =
       previousAttachment &&
       encodeLeasedKey({ ...previousAttachment, name, lease: previousAttachment.lease.id })
@@ -149,7 +149,7 @@ export class LeaseTable {
     }
     const lease = this.#leases.get(record.lease)
     assert(lease !== undefined, 'A key must be attached to a lease that exists')
-    const attachment = { lease, revision: record.revision, size: record.value.length }
+    const attachment = { lease, revision: record.revision, valueBytes: record.value.length }
     this.#attach(name, attachment)
     const row = encodeLeasedKey({ ...attachment, name, lease: lease.id })
     this.#rowWriter.replace({ key: row.key, name: rowName(row.key) }, row.value, previousRow?.value)
@@ -178,9 +178,10 @@ export class LeaseTable {
 
   /** Returns the records that are attached to a lease, in the order of their row keys. */
   recordsOf({ keys }: OpenLease): readonly DueRecord[] {
-    return [...keys]
-      .sort()
-      .map((name) => ({ ...splitRowName(name), revision: this.#attachments.get(name)?.revision ?? 0 }))
+    return [...keys].sort().map((name) => ({
+      ...splitRowName(name),
+      revision: this.#attachmentByRowName.get(name)?.revision ?? 0,
+    }))
   }
 
   /**
@@ -237,15 +238,15 @@ export class LeaseTable {
   }
 
   #attach(name: string, attachment: KeyAttachment): void {
-    this.#attachments.set(name, attachment)
+    this.#attachmentByRowName.set(name, attachment)
     attachment.lease.keys.add(name)
-    this.#updateUsage(attachment.lease, (usage) => countKey(usage, name, attachment.size, 1))
+    this.#updateUsage(attachment.lease, (usage) => countKey(usage, name, attachment.valueBytes, 1))
   }
 
-  #detach(name: string, { lease, size }: KeyAttachment): void {
-    this.#attachments.delete(name)
+  #detach(name: string, { lease, valueBytes }: KeyAttachment): void {
+    this.#attachmentByRowName.delete(name)
     lease.keys.delete(name)
-    this.#updateUsage(lease, (usage) => countKey(usage, name, size, -1))
+    this.#updateUsage(lease, (usage) => countKey(usage, name, valueBytes, -1))
   }
 
   #updateUsage({ owner, team }: LeaseRow, change: (usage: LeaseUsage) => void): void {

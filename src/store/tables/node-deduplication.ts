@@ -44,11 +44,11 @@ type OutcomeSegment = {
    * Whether LevelDB may have a row for the segment. If so, the row must be deleted when the segment is
    * dropped.
    */
-  isStored: boolean
+  mayHaveRowInLevelDb: boolean
 }
 
 /** A node that sends commands into the log. */
-type Origin = {
+type OriginNode = {
   readonly peer: string
   incarnation: number
   /**
@@ -56,7 +56,7 @@ type Origin = {
    * not take effect.
    */
   acked: number
-  readonly segments: Map<number, OutcomeSegment>
+  readonly outcomeSegments: Map<number, OutcomeSegment>
 }
 
 /**
@@ -77,16 +77,16 @@ const obsoleteCommandStatus: CommandStatus = { type: 'past' }
  * because each node limits its pending commands. The rows depend only on the log, so all members have the
  * same bytes, regardless of when they flush.
  */
-export class OriginTable {
-  readonly #origins = new Map<string, Origin>()
-  readonly #dirtyOrigins = new Set<Origin>()
+export class OriginNodeTable {
+  readonly #origins = new Map<string, OriginNode>()
+  readonly #dirtyOrigins = new Set<OriginNode>()
   readonly #dirtySegments = new Set<OutcomeSegment>()
   readonly #droppedSegments = new Set<SegmentId>()
 
   /** Loads a row of the `origins` table. Load all these rows before the first row of the `outcomes` table. */
   loadOrigin(key: Uint8Array, value: Uint8Array): void {
     const { peer, incarnation, acked } = originRows.decode(key, value)
-    this.#origins.set(peer, { peer, incarnation, acked, segments: new Map() })
+    this.#origins.set(peer, { peer, incarnation, acked, outcomeSegments: new Map() })
   }
 
   /** Loads a row of the `outcomes` table. */
@@ -100,7 +100,7 @@ export class OriginTable {
         `it has outcomes of incarnation ${id.incarnation} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of incarnation ${origin.incarnation}`}`,
       )
     }
-    origin.segments.set(id.segment, { id, outcomes: [...outcomes], isStored: true })
+    origin.outcomeSegments.set(id.segment, { id, outcomes: [...outcomes], mayHaveRowInLevelDb: true })
   }
 
   /** Returns the origin's latest incarnation in the applied log, or 0 if none of its commands was applied. */
@@ -115,13 +115,13 @@ export class OriginTable {
   beginBatch({ peer, incarnation, acked }: Omit<CommandBatch, 'commands'>): void {
     let origin = this.#origins.get(peer)
     if (origin === undefined) {
-      origin = { peer, incarnation, acked: 0, segments: new Map() }
+      origin = { peer, incarnation, acked: 0, outcomeSegments: new Map() }
       this.#origins.set(peer, origin)
       this.#dirtyOrigins.add(origin)
     }
     if (incarnation < origin.incarnation) return
     if (incarnation > origin.incarnation) {
-      for (const segment of origin.segments.values()) this.#dropSegment(origin, segment)
+      for (const segment of origin.outcomeSegments.values()) this.#dropSegment(origin, segment)
       origin.incarnation = incarnation
       origin.acked = 0
       this.#dirtyOrigins.add(origin)
@@ -133,7 +133,7 @@ export class OriginTable {
   recall({ peer, incarnation, number }: CommandId): CommandStatus {
     const origin = this.#requireOrigin(peer)
     if (incarnation < origin.incarnation || number <= origin.acked) return obsoleteCommandStatus
-    const outcome = origin.segments.get(Math.floor(number / outcomesPerSegment))?.outcomes[
+    const outcome = origin.outcomeSegments.get(Math.floor(number / outcomesPerSegment))?.outcomes[
       number % outcomesPerSegment
     ]
     return outcome === undefined ? newCommandStatus : { type: 'decided', outcome }
@@ -143,11 +143,11 @@ export class OriginTable {
   remember({ peer, number }: Pick<CommandId, 'peer' | 'number'>, outcome: Outcome): void {
     const origin = this.#requireOrigin(peer)
     const segmentNumber = Math.floor(number / outcomesPerSegment)
-    let segment = origin.segments.get(segmentNumber)
+    let segment = origin.outcomeSegments.get(segmentNumber)
     if (segment === undefined) {
       const id = { peer, incarnation: origin.incarnation, segment: segmentNumber }
-      segment = { id, outcomes: new Array(outcomesPerSegment).fill(undefined), isStored: false }
-      origin.segments.set(segmentNumber, segment)
+      segment = { id, outcomes: new Array(outcomesPerSegment).fill(undefined), mayHaveRowInLevelDb: false }
+      origin.outcomeSegments.set(segmentNumber, segment)
     }
     segment.outcomes[number % outcomesPerSegment] = outcome
     this.#dirtySegments.add(segment)
@@ -160,7 +160,7 @@ export class OriginTable {
     for (const id of this.#droppedSegments) rows.push({ key: outcomeRows.keyOf(id), value: undefined })
     for (const segment of this.#dirtySegments) {
       rows.push(outcomeRows.encode({ ...segment.id, outcomes: segment.outcomes }))
-      segment.isStored = true
+      segment.mayHaveRowInLevelDb = true
     }
     this.#dirtyOrigins.clear()
     this.#droppedSegments.clear()
@@ -168,26 +168,26 @@ export class OriginTable {
     return rows
   }
 
-  #requireOrigin(peer: string): Origin {
+  #requireOrigin(peer: string): OriginNode {
     const origin = this.#origins.get(peer)
     assert(origin !== undefined, 'beginBatch must be called for an origin before its commands')
     return origin
   }
 
-  #advanceAcknowledgedNumber(origin: Origin, acked: number): void {
+  #advanceAcknowledgedNumber(origin: OriginNode, acked: number): void {
     // Each row holds the outcomes of 64 commands, and is deleted only once all of them are acknowledged.
     // Members write rows to disk at different times. If a row were shortened step by step, its bytes would
     // differ between members.
-    for (const [segmentNumber, segment] of origin.segments) {
+    for (const [segmentNumber, segment] of origin.outcomeSegments) {
       if ((segmentNumber + 1) * outcomesPerSegment - 1 <= acked) this.#dropSegment(origin, segment)
     }
     origin.acked = acked
     this.#dirtyOrigins.add(origin)
   }
 
-  #dropSegment(origin: Origin, segment: OutcomeSegment): void {
-    origin.segments.delete(segment.id.segment)
+  #dropSegment(origin: OriginNode, segment: OutcomeSegment): void {
+    origin.outcomeSegments.delete(segment.id.segment)
     this.#dirtySegments.delete(segment)
-    if (segment.isStored) this.#droppedSegments.add(segment.id)
+    if (segment.mayHaveRowInLevelDb) this.#droppedSegments.add(segment.id)
   }
 }

@@ -16,7 +16,7 @@ export type WriteSender = {
   readonly subjectShare?: number | undefined
 }
 
-type ShareLimits = { readonly team: number; readonly cluster: number }
+type TeamAndClusterLimits = { readonly team: number; readonly cluster: number }
 
 export class UsageCounter {
   readonly #byTeam = new Map<string, number>()
@@ -42,14 +42,18 @@ export class UsageCounter {
    * Returns which limit, the team's or the cluster's, this additional amount would exceed. Returns undefined
    * if the amount fits.
    */
-  exceededLimit(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
+  exceededLimit(
+    team: string,
+    amount: number,
+    limits: TeamAndClusterLimits,
+  ): keyof TeamAndClusterLimits | undefined {
     if (amount === 0) return undefined
     if (this.usageOf(team) + amount > limits.team) return 'team'
     return this.#total + amount > limits.cluster ? 'cluster' : undefined
   }
 }
 
-export function overloaded(
+export function overloadedRefusal(
   field: Extract<Outcome, { type: 'refused' }>['field'] & string,
   limit: number,
 ): Outcome {

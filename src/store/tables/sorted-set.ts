@@ -69,11 +69,11 @@ export class SortedSet<Item> {
   }
 
   /**
-   * Iterates in order, starting at the first item for which `isReached` is true. `isReached` must be true for
+   * Iterates in order, starting at the first item for which `isAtOrAfterStart` is true. `isAtOrAfterStart` must be true for
    * all later items too. Do not change the set meanwhile.
    */
-  *from(isReached: (item: Item) => boolean): Generator<Item, void> {
-    let { runIndex, run, indexInRun } = this.#seek(isReached)
+  *from(isAtOrAfterStart: (item: Item) => boolean): Generator<Item, void> {
+    let { runIndex, run, indexInRun } = this.#seek(isAtOrAfterStart)
     while (run !== undefined) {
       for (; indexInRun < run.length; indexInRun++) yield run[indexInRun] as Item
       runIndex += 1
@@ -89,20 +89,20 @@ export class SortedSet<Item> {
   }
 
   /**
-   * Returns the position of the first item for which `isReached` is true, or else the end of the last run.
+   * Returns the position of the first item for which `isAtOrAfterStart` is true, or else the end of the last run.
    */
-  #seek(isReached: (item: Item) => boolean): SetPosition<Item> {
+  #seek(isAtOrAfterStart: (item: Item) => boolean): SetPosition<Item> {
     const runs = this.#runs
     const firstMatchingRunIndex = countWhile(
       runs,
-      (candidate) => !isReached(candidate[candidate.length - 1] as Item),
+      (candidate) => !isAtOrAfterStart(candidate[candidate.length - 1] as Item),
     )
     const runIndex = Math.min(firstMatchingRunIndex, runs.length - 1)
     const run = runs[runIndex]
     return {
       runIndex,
       run,
-      indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)),
+      indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isAtOrAfterStart(item)),
     }
   }
 }

@@ -31,7 +31,7 @@ export class StoreTable {
   /** The stores whose row in LevelDB is out of date. */
   readonly #dirtyStores = new Set<OpenStore>()
   readonly #removedStoreNumbers = new Set<number>()
-  /** The stores that were created, updated or dropped since the last `takeRedefined`. */
+  /** The stores that were created, updated or dropped since the last `takeRedefinedStores`. */
   readonly #redefinedStores: OpenStore[] = []
   #nextNumber: number
   #bytes = 0
@@ -41,7 +41,7 @@ export class StoreTable {
    * A ring buffer with the store name of each recent change, indexed by `changeCount` modulo
    * `maxTrackedChanges`.
    */
-  readonly #changedNames: string[] = []
+  readonly #recentlyChangedStoreNames: string[] = []
 
   constructor(rows: readonly StoreRow[], nextNumber: number) {
     this.#nextNumber = nextNumber
@@ -70,8 +70,8 @@ export class StoreTable {
   }
 
   /** The number of named stores, and the number of app stores. */
-  get counts(): { readonly named: number; readonly apps: number } {
-    return { named: this.#byName.size, apps: this.#byApp.size }
+  get counts(): { readonly namedStores: number; readonly apps: number } {
+    return { namedStores: this.#byName.size, apps: this.#byApp.size }
   }
 
   byNamespace(namespace: Namespace): OpenStore | undefined {
@@ -125,7 +125,7 @@ export class StoreTable {
    * Records how far a store exceeds its quotas. Call this after a restore or a change of settings, because
    * both can leave a store above its quotas although no write exceeded them.
    */
-  recordExcess(store: OpenStore): void {
+  recordExcessOverQuota(store: OpenStore): void {
     const { maxKeys = store.keys, maxBytes = store.bytes } = store.definition
     const excess = { keys: Math.max(0, store.keys - maxKeys), bytes: Math.max(0, store.bytes - maxBytes) }
     store.excess = excess.keys + excess.bytes === 0 ? undefined : excess
@@ -210,16 +210,16 @@ export class StoreTable {
     if (changeCount > maxTrackedChanges) return undefined
     return Array.from(
       { length: changeCount },
-      (_, n) => this.#changedNames[(earlierChangeCount + n) % maxTrackedChanges] ?? '',
+      (_, n) => this.#recentlyChangedStoreNames[(earlierChangeCount + n) % maxTrackedChanges] ?? '',
     )
   }
 
   #markRedefined(store: OpenStore): void {
-    this.#changedNames[this.changeCount++ % maxTrackedChanges] = store.definition.name
+    this.#recentlyChangedStoreNames[this.changeCount++ % maxTrackedChanges] = store.definition.name
     this.#redefinedStores.push(store)
   }
 
-  takeRedefined(): readonly OpenStore[] {
+  takeRedefinedStores(): readonly OpenStore[] {
     return this.#redefinedStores.length === 0 ? this.#redefinedStores : this.#redefinedStores.splice(0)
   }
 

@@ -41,14 +41,14 @@ export function grantBytesOf(principal: Principal): number {
   return bytes
 }
 
-export type TokenWeight = { readonly secrets: number; readonly grantBytes: number }
+export type TokenLimitUsage = { readonly secrets: number; readonly grantBytes: number }
 
 /**
  * Returns how much a token counts against the cluster's limits on secrets and on bytes of grants. The token
  * counts as it would appear in a backup. A backup repeats the grants for each secret, and omits the secrets
  * that logins have issued.
  */
-export function weightOf({ principal, secrets, login }: TokenRow): TokenWeight {
+export function limitUsageOf({ principal, secrets, login }: TokenRow): TokenLimitUsage {
   const secretCount = login === true ? 1 : 1 + (secrets?.length ?? 0)
   return { secrets: secretCount, grantBytes: secretCount * grantBytesOf(principal) }
 }
@@ -68,7 +68,7 @@ const noStagedChanges: ReadonlyMap<TokenRow, undefined> = new Map()
 const secretsCache = new WeakMap<TokenRow, readonly Token[]>()
 
 export class TokenTable {
-  /** How many secrets and how many bytes of grants each team has, as `weightOf` counts them. */
+  /** How many secrets and how many bytes of grants each team has, as `limitUsageOf` counts them. */
   secretsByTeam = new UsageCounter()
   grantBytesByTeam = new UsageCounter()
   /** How many logged-in users each team has. */
@@ -105,7 +105,7 @@ export class TokenTable {
     for (const row of rows) this.#insertRow(row)
   }
 
-  /** The number of secrets, as `weightOf` counts them. */
+  /** The number of secrets, as `limitUsageOf` counts them. */
   get size(): number {
     return this.secretsByTeam.total
   }
@@ -136,7 +136,7 @@ export class TokenTable {
   /**
    * Whether any token was created (minted) by a token with this name. That creating token itself may be gone.
    */
-  hasMinted(name: string): boolean {
+  hasMintedTokens(name: string): boolean {
     return this.#byMinter.has(name)
   }
 
@@ -287,7 +287,7 @@ export class TokenTable {
    * Replaces the content of this table with that of `other`, at once. Every row of this table must have been
    * passed to `other.add` or `other.markRemoved`.
    */
-  replaceBy(other: TokenTable): void {
+  replaceContentWith(other: TokenTable): void {
     assert(this.#stagedChanges.size === 0, 'The staged token changes must be applied first')
     this.changeCount += 1
     this.secretsByTeam = other.secretsByTeam
@@ -464,7 +464,7 @@ export class TokenTable {
   #updateCounts(row: TokenRow, sign: 1 | -1): void {
     this.changeCount += 1
     const team = teamOf(row)
-    const { secrets, grantBytes } = weightOf(row)
+    const { secrets, grantBytes } = limitUsageOf(row)
     this.secretsByTeam.add(team, sign * secrets)
     this.grantBytesByTeam.add(team, sign * grantBytes)
     if (row.login === true) this.loginsByTeam.add(team, sign)

@@ -114,7 +114,7 @@ export class TombstoneTable {
    * Returns the parts of a range that may contain visible rows, in order. `tombstones` are the tombstones of
    * the state that is being read.
    */
-  partsToRead(range: RecordRange, tombstones = this.#tombstones): readonly RecordRange[] {
+  subrangesToRead(range: RecordRange, tombstones = this.#tombstones): readonly RecordRange[] {
     const hiddenRanges = this.knownHiddenRanges(range, new Set(), tombstones)
     return hiddenRanges.length === 0
       ? [range]

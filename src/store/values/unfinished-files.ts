@@ -26,9 +26,9 @@ export async function removeUnfinishedFiles(disk: Disk, directory: string): Prom
       isCorrupt ||= !file.endsWith('.log')
     },
   })
-  for await (const { key, values } of rows) {
+  for await (const { key, valuesNewestFirst } of rows) {
     if (key.compare(valueFilesRange.lt) >= 0) break
-    const [value] = values
+    const [value] = valuesNewestFirst
     if (value !== undefined && key.compare(valueFilesRange.gte) >= 0)
       [lastListedFileNumber] = decodeValueFile(key, value)
   }

@@ -295,14 +295,14 @@ export class ValueFiles {
 
   /**
    * Appends rows, and resolves with their locations when they are durable. Starts a new file if the current
-   * file has `fullBytes`. After a failure nothing more may be appended.
+   * file has `fullFileBytes`. After a failure nothing more may be appended.
    */
-  append(rows: readonly RowToAppend[], fullBytes: number): Promise<readonly ValueLocation[]> {
-    return this.#mutex.run(() => this.#append(rows, fullBytes))
+  append(rows: readonly RowToAppend[], fullFileBytes: number): Promise<readonly ValueLocation[]> {
+    return this.#mutex.run(() => this.#append(rows, fullFileBytes))
   }
 
-  async #append(rows: readonly RowToAppend[], fullBytes: number): Promise<readonly ValueLocation[]> {
-    const { number, file, isNew } = await this.#currentOrNewFile(fullBytes)
+  async #append(rows: readonly RowToAppend[], fullFileBytes: number): Promise<readonly ValueLocation[]> {
+    const { number, file, isNew } = await this.#currentOrNewFile(fullFileBytes)
     const buffers: Uint8Array[] = []
     const locations: ValueLocation[] = []
     let end = file.size
@@ -333,7 +333,7 @@ export class ValueFiles {
   }
 
   /** Like `read`, but blocks the event loop. */
-  readNow({ file, position, size }: ValueLocation): Buffer {
+  readBlocking({ file, position, size }: ValueLocation): Buffer {
     const row = Buffer.allocUnsafe(size)
     const handle = this.#getHandle(file)
     try {
@@ -490,9 +490,11 @@ export class ValueFiles {
     return handle
   }
 
-  async #currentOrNewFile(fullBytes: number): Promise<{ number: number; file: OpenFile; isNew: boolean }> {
+  async #currentOrNewFile(
+    fullFileBytes: number,
+  ): Promise<{ number: number; file: OpenFile; isNew: boolean }> {
     const currentFile = this.#currentFile === undefined ? undefined : this.#files.get(this.#currentFile)
-    if (this.#currentFile !== undefined && currentFile !== undefined && currentFile.size < fullBytes)
+    if (this.#currentFile !== undefined && currentFile !== undefined && currentFile.size < fullFileBytes)
       return { number: this.#currentFile, file: currentFile, isNew: false }
     const number = this.#nextFileNumber
     this.#nextFileNumber += 1

@@ -89,7 +89,7 @@ export type ValueLevelOptions = {
  * A row that goes into a value file. `source` is the row as the batch passed it. Its pointer later gets the
  * key from there, so that the key is not copied.
  */
-type LargeRow = RowToAppend & { readonly source?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
+type LargeRow = RowToAppend & { readonly originalRow?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
 
 /**
  * A LevelDB row whose value is a pointer into a value file. It gets its key from the original row, so that a
@@ -97,15 +97,15 @@ type LargeRow = RowToAppend & { readonly source?: Pick<Row, 'key'> } & Pick<Row,
  */
 class PointerRow {
   readonly value: Uint8Array
-  readonly #source: Pick<Row, 'key'>
+  readonly #originalRow: Pick<Row, 'key'>
 
-  constructor(source: Pick<Row, 'key'>, value: Uint8Array) {
-    this.#source = source
+  constructor(originalRow: Pick<Row, 'key'>, value: Uint8Array) {
+    this.#originalRow = originalRow
     this.value = value
   }
 
   get key(): Uint8Array {
-    return this.#source.key
+    return this.#originalRow.key
   }
 }
 
@@ -370,13 +370,13 @@ export class ValueLevel extends ValueRows implements StateLevel {
       }
       const location = movedFrom && this.#locationOf(movedFrom, value)
       if (location !== undefined) {
-        rowsForLevelDb.push(this.#pointerRow({ key, value, source: row }, location))
+        rowsForLevelDb.push(this.#pointerRow({ key, value, originalRow: row }, location))
         // The value has only moved to a new key, so its bytes are still live. This batch also removes the old
         // key's pointer, which counts the bytes as garbage. So they are subtracted here.
         countGarbage(movedFrom ?? key, location, -1)
         continue
       }
-      rowsForValueFile.push({ key, value, hash, source: row })
+      rowsForValueFile.push({ key, value, hash, originalRow: row })
       pendingBytes += key.length + value.length
       if (pendingBytes < appendStepLimits.bytes && rowsForValueFile.length < appendStepLimits.rows) continue
       for (const pointer of await this.#appendToValueFile(rowsForValueFile.splice(0)))
@@ -404,8 +404,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
     return [...pointers, ...this.#files.takeUnsavedUsage().map((changes) => encodeValueFile(...changes))]
   }
 
-  #pointerRow({ key, value, hash, source = { key } }: LargeRow, location: ValueLocation): Row {
-    return new PointerRow(source, this.#slabs.copy(encodePointer(key, location, value, hash)))
+  #pointerRow({ key, value, hash, originalRow = { key } }: LargeRow, location: ValueLocation): Row {
+    return new PointerRow(originalRow, this.#slabs.copy(encodePointer(key, location, value, hash)))
   }
 
   /**

@@ -46,7 +46,7 @@ export class ValueRows implements Rows {
 
   getSync(key: Uint8Array): Uint8Array | undefined {
     const row = this.#rows.getSync(key)
-    return row !== undefined && isPointer(row) ? this.#files.readNow(decodePointer(key, row)) : row
+    return row !== undefined && isPointer(row) ? this.#files.readBlocking(decodePointer(key, row)) : row
   }
 
   iterator(range: RowRange = {}): RowIterator {
@@ -62,7 +62,7 @@ export class ValueRows implements Rows {
     const slowReads = this.#slowReads
     return slowReads === undefined || slowReads.prefersThreadPool || location.size > maxBlockingReadBytes
       ? this.#files.read(location)
-      : slowReads.timeRead(() => this.#files.readNow(location))
+      : slowReads.timeRead(() => this.#files.readBlocking(location))
   }
 }
 

@@ -114,7 +114,7 @@ export type WalAppend = { readonly hardState?: HardState | undefined; readonly e
  * The position after which the log continues once a snapshot is installed. `directory` names the LevelDB
  * directory with the snapshot's state.
  */
-export type NewBase = Position & { readonly directory: string; readonly configuration: Configuration }
+export type SnapshotLogBase = Position & { readonly directory: string; readonly configuration: Configuration }
 
 /**
  * Returns the identity of a log for this start. `previous` is the identity at the last start. For a new log

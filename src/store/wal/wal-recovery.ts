@@ -27,7 +27,7 @@ import {
 } from './wal-segment.ts'
 import { LogState } from './wal-state.ts'
 
-export type Recovery = {
+export type RecoveredLog = {
   /** The state of the log, built from the part that is known to be durable (up to `confirmedEnd`). */
   readonly state: LogState
   /** The newest segment's header. */
@@ -40,7 +40,7 @@ export type Recovery = {
    * The readable entries and hard state after `confirmedEnd`. They are kept, because they may have been
    * acknowledged. They may not be durable yet, so the caller must write them again.
    */
-  readonly tail: BatchBody
+  readonly unconfirmedTail: BatchBody
   /** The size of the torn write after the tail: bytes that do not form a complete batch. */
   readonly cutBytes: number
 }
@@ -61,7 +61,7 @@ export async function recover(log: {
   readonly directory: string
   readonly node: string
   readonly applied: Position | undefined
-}): Promise<Recovery> {
+}): Promise<RecoveredLog> {
   const segments = await readHeaders(log)
   const newestSegment = segments.at(-1)
   const oldestSegment = segments[0]
@@ -79,10 +79,13 @@ export async function recover(log: {
     scanTail(reader, newestSegment, log.applied),
   )
   await replaySegment(log.disk, newestSegment, state, tailScan.confirmedEnd)
-  const tail = await readTail(log.disk, newestSegment, { from: tailScan.confirmedEnd, to: tailScan.end })
+  const unconfirmedTail = await readTail(log.disk, newestSegment, {
+    from: tailScan.confirmedEnd,
+    to: tailScan.end,
+  })
   const errorLocation = { path: newestSegment.path, offset: tailScan.end }
   moveLogStartToBase(errorLocation, state, newestSegment.header)
-  const lastIndex = tail.entries.at(-1)?.index ?? state.lastEntry.index
+  const lastIndex = unconfirmedTail.entries.at(-1)?.index ?? state.lastEntry.index
   if (log.applied !== undefined)
     checkContainsAppliedEntry(errorLocation, state, { applied: log.applied, lastIndex })
   const { segment } = newestSegment.header
@@ -91,7 +94,7 @@ export async function recover(log: {
     header: newestSegment.header,
     salts: new Map(segments.map(({ header }) => [header.segment, header.salt])),
     confirmedEnd: { segment, offset: tailScan.confirmedEnd },
-    tail,
+    unconfirmedTail,
     cutBytes: tailScan.cutBytes,
   }
 }

@@ -20,7 +20,7 @@ export class LogState {
   #firstIndex: number
   /** The entry before the first entry, taken from the header of the oldest segment. */
   readonly #entryBeforeFirst: Position
-  #terms: Position[] = []
+  #termStarts: Position[] = []
   #configurations: SegmentHeader['configuration'][]
 
   /** Starts from the header of the oldest remaining segment. */
@@ -53,7 +53,7 @@ export class LogState {
 
   /** The first index of each term, ascending. */
   get terms(): readonly Position[] {
-    return this.#terms
+    return this.#termStarts
   }
 
   /**
@@ -92,7 +92,7 @@ export class LogState {
     if (index === this.#entryBeforeFirst.index && index === this.#firstIndex - 1)
       return this.#entryBeforeFirst.term
     if (index < this.#firstIndex || index > this.#lastEntry.index) return undefined
-    return this.#terms.findLast((termStart) => termStart.index <= index)?.term
+    return this.#termStarts.findLast((termStart) => termStart.index <= index)?.term
   }
 
   setHardState(hardState: HardState): void {
@@ -114,7 +114,7 @@ export class LogState {
     const { index, term } = entry
     if (index <= this.#lastEntry.index) this.#truncate(index)
     if (index < this.#firstIndex) this.#firstIndex = index
-    if (this.#terms.at(-1)?.term !== term) this.#terms.push({ index, term })
+    if (this.#termStarts.at(-1)?.term !== term) this.#termStarts.push({ index, term })
     if (entry.type === 'configuration') {
       this.#configurations.push({ index, configuration: entry.configuration })
     }
@@ -131,8 +131,8 @@ export class LogState {
     assert(this.#firstIndex - 1 <= index && index <= this.#lastEntry.index, 'a log is cut within its entries')
     assert(term === undefined || term === base.term, 'a log is cut at an entry that it holds')
     const nextTerm = this.#lastEntry.index > index ? this.termAt(index + 1) : undefined
-    const laterTerms = this.#terms.filter((termStart) => termStart.index > index + 1)
-    this.#terms = nextTerm === undefined ? [] : [{ index: index + 1, term: nextTerm }, ...laterTerms]
+    const laterTerms = this.#termStarts.filter((termStart) => termStart.index > index + 1)
+    this.#termStarts = nextTerm === undefined ? [] : [{ index: index + 1, term: nextTerm }, ...laterTerms]
     this.#configurations = [
       { index, configuration: base.configuration },
       ...this.#configurations.filter((configurationEntry) => configurationEntry.index > index),
@@ -146,7 +146,7 @@ export class LogState {
   /** Removes all entries, and restarts the log after this position. */
   resetTo(base: LogBase): void {
     const { index, term, configuration } = base
-    this.#terms = []
+    this.#termStarts = []
     this.#configurations = [{ index, configuration }]
     this.#firstIndex = index + 1
     this.#lastEntry = { index, term }
@@ -155,7 +155,7 @@ export class LogState {
   }
 
   #truncate(from: number): void {
-    this.#terms = this.#terms.filter((termStart) => termStart.index < from)
+    this.#termStarts = this.#termStarts.filter((termStart) => termStart.index < from)
     this.#configurations = this.#configurations.filter(
       (configurationEntry, at) => at === 0 || configurationEntry.index < from,
     )
@@ -178,9 +178,9 @@ export class BatchIndex {
    * For each row, the total size of all batches up to and including that row. The totals also include batches
    * that were dropped from the front, so only their differences have a meaning.
    */
-  #runningTotals = new Float64Array(64)
+  #cumulativeBytes = new Float64Array(64)
   /** The running total before the first row. */
-  #totalBeforeFirstRow = 0
+  #bytesBeforeFirstRow = 0
 
   add(batch: BatchLocation): void {
     while (this.#rowCount > 0 && (this.#firstIndexes[this.#rowCount - 1] ?? 0) >= batch.firstIndex)
@@ -190,7 +190,7 @@ export class BatchIndex {
     this.#segments[this.#rowCount] = batch.segment
     this.#offsets[this.#rowCount] = batch.offset
     this.#batchSizes[this.#rowCount] = batch.bytes
-    this.#runningTotals[this.#rowCount] = this.#totalBytesThrough(this.#rowCount - 1) + batch.bytes
+    this.#cumulativeBytes[this.#rowCount] = this.#totalBytesThrough(this.#rowCount - 1) + batch.bytes
     this.#rowCount += 1
   }
 
@@ -226,24 +226,30 @@ export class BatchIndex {
   /** Removes the rows of batches whose entries all lie at or below an index. */
   dropThrough(index: number): void {
     const droppedRowCount = Math.max(0, this.rowOfEntry(index + 1))
-    this.#totalBeforeFirstRow = this.#totalBytesThrough(droppedRowCount - 1)
-    const columns = [this.#firstIndexes, this.#segments, this.#offsets, this.#batchSizes, this.#runningTotals]
+    this.#bytesBeforeFirstRow = this.#totalBytesThrough(droppedRowCount - 1)
+    const columns = [
+      this.#firstIndexes,
+      this.#segments,
+      this.#offsets,
+      this.#batchSizes,
+      this.#cumulativeBytes,
+    ]
     for (const column of columns) column.copyWithin(0, droppedRowCount, this.#rowCount)
     this.#rowCount -= droppedRowCount
   }
 
   clear(): void {
-    this.#totalBeforeFirstRow = this.#totalBytesThrough(this.#rowCount - 1)
+    this.#bytesBeforeFirstRow = this.#totalBytesThrough(this.#rowCount - 1)
     this.#rowCount = 0
   }
 
   #totalBytesThrough(row: number): number {
-    return row < 0 ? this.#totalBeforeFirstRow : (this.#runningTotals[row] ?? 0)
+    return row < 0 ? this.#bytesBeforeFirstRow : (this.#cumulativeBytes[row] ?? 0)
   }
 
   #grow(): void {
     this.#firstIndexes = withDoubledCapacity(this.#firstIndexes, Float64Array)
-    this.#runningTotals = withDoubledCapacity(this.#runningTotals, Float64Array)
+    this.#cumulativeBytes = withDoubledCapacity(this.#cumulativeBytes, Float64Array)
     this.#segments = withDoubledCapacity(this.#segments, Uint32Array)
     this.#offsets = withDoubledCapacity(this.#offsets, Uint32Array)
     this.#batchSizes = withDoubledCapacity(this.#batchSizes, Uint32Array)

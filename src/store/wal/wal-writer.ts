@@ -33,7 +33,7 @@ export class SegmentWriter {
   /** The offset of the first batch, after the segment header. */
   readonly #firstBatchOffset: number
   /** The offset for the next batch. All earlier bytes are durable. */
-  #end: number
+  #appendOffset: number
   /** The size of the file: its batches, followed by preallocated zeros. */
   #allocatedEnd: number
   #preallocation: Promise<void> | undefined
@@ -53,8 +53,8 @@ export class SegmentWriter {
     this.#segment = header.segment
     this.#salt = header.salt
     this.#firstBatchOffset = start
-    this.#end = start + header.preparedBytes
-    this.#allocatedEnd = this.#end
+    this.#appendOffset = start + header.preparedBytes
+    this.#allocatedEnd = this.#appendOffset
     this.#segmentBytes = segmentBytes
   }
 
@@ -87,7 +87,7 @@ export class SegmentWriter {
 
   /** The position of the next batch. */
   get address(): BatchAddress {
-    return { segment: this.#segment, salt: this.#salt, offset: this.#end }
+    return { segment: this.#segment, salt: this.#salt, offset: this.#appendOffset }
   }
 
   /**
@@ -95,7 +95,7 @@ export class SegmentWriter {
    * of any size.
    */
   isFullFor(bytes: number): boolean {
-    return this.#end > this.#firstBatchOffset && this.#end + bytes > this.#segmentBytes
+    return this.#appendOffset > this.#firstBatchOffset && this.#appendOffset + bytes > this.#segmentBytes
   }
 
   /**
@@ -104,14 +104,14 @@ export class SegmentWriter {
    * no space. The log stays usable then, because no byte of the append has been written yet.
    */
   async reserveSpace(bytes: number): Promise<void> {
-    const end = this.#end + bytes
+    const end = this.#appendOffset + bytes
     if (end > this.#allocatedEnd) await this.#preallocation
     if (this.#mayPreallocate || this.#failure !== undefined || end <= this.#allocatedEnd) return
-    const stepEnd = Math.min(this.#segmentBytes, this.#allocatedEnd + minPreallocationBytes)
+    const preallocationEnd = Math.min(this.#segmentBytes, this.#allocatedEnd + minPreallocationBytes)
     // First try to allocate a whole step of 64 KiB, and otherwise just enough for this write. The space that
     // a failed first attempt has allocated stays in the file, so the second attempt can use it.
-    const isStepAllocated = stepEnd > end && (await this.#tryAllocateTo(stepEnd))
-    if (isStepAllocated || (await this.#tryAllocateTo(end))) return
+    const isPreallocated = preallocationEnd > end && (await this.#tryAllocateTo(preallocationEnd))
+    if (isPreallocated || (await this.#tryAllocateTo(end))) return
     throw diskFullError(this.path)
   }
 
@@ -135,12 +135,12 @@ export class SegmentWriter {
    * failure the segment is unusable.
    */
   async write(bytes: Buffer): Promise<void> {
-    const end = this.#end + bytes.length
+    const end = this.#appendOffset + bytes.length
     // Wait for the preallocation in progress, so that its zeros cannot overwrite the batch.
     if (end > this.#allocatedEnd) await this.#preallocation
     if (this.#failure !== undefined) throw this.#failure
-    await this.#file.write(this.#end, bytes)
-    this.#end = end
+    await this.#file.write(this.#appendOffset, bytes)
+    this.#appendOffset = end
     this.#allocatedEnd = Math.max(this.#allocatedEnd, end)
     this.#startPreallocation()
   }
@@ -172,7 +172,7 @@ export class SegmentWriter {
     if (
       !this.#mayPreallocate ||
       this.#preallocation !== undefined ||
-      from - this.#end > stepBytes / 2 ||
+      from - this.#appendOffset > stepBytes / 2 ||
       to <= from
     )
       return

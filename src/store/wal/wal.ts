@@ -50,9 +50,9 @@ import type { BatchAddress, BatchBody } from './wal-format.ts'
 import type {
   LogContent,
   LogOptions,
-  NewBase,
   NewLogOptions,
   OpenLogOptions,
+  SnapshotLogBase,
   WalAppend,
   WalCounters,
   WalDirectory,
@@ -80,7 +80,7 @@ type LogStartPlan = {
   readonly state: LogState
   readonly salts: Map<number, number>
   /** The entries and the hard state that follow `state`. They are written again into the new segment. */
-  readonly tail: BatchBody
+  readonly unconfirmedTail: BatchBody
   readonly cutBytes: number
 }
 
@@ -99,7 +99,7 @@ type OpenedLog = Pick<LogStartPlan, 'options' | 'state' | 'salts'> & {
 const appendDurationBucketsMs = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000]
 
 export class Wal {
-  #recovered: LogContent
+  #recoveredContent: LogContent
   readonly #options: LogOptions
   readonly #state: LogState
   readonly #salts: Map<number, number>
@@ -115,11 +115,11 @@ export class Wal {
   /** The value of `#appendedEnd` at the last call of `confirmTail`. */
   #appendedEndAtLastCheck = 0
   /** The write in progress that Raft did not ask for: `confirmTail` or `renewIdentity`. */
-  #internalWrite: Promise<void> | undefined
-  readonly #collector: SegmentCollector
+  #housekeepingWrite: Promise<void> | undefined
+  readonly #segmentCollector: SegmentCollector
   readonly #readsInProgress = new Set<Promise<unknown>>()
   /** The compaction point (base) that the next segment's header will record. `compact` moves it forward. */
-  #nextBase: LogBase
+  #baseForNextSegment: LogBase
   #writeInProgress: Promise<void> | undefined
   /** The error that every later call throws, once the log has failed or is closed. */
   #unusableError: Error | undefined
@@ -128,7 +128,7 @@ export class Wal {
   readonly #appendDurations = new DurationHistogram(appendDurationBucketsMs)
 
   private constructor(opened: OpenedLog) {
-    this.#recovered = opened.recovered
+    this.#recoveredContent = opened.recovered
     this.#options = opened.options
     this.#state = opened.state
     this.#salts = opened.salts
@@ -136,9 +136,9 @@ export class Wal {
     this.#writer = opened.writer
     this.#confirmedEnd = opened.writer.address.offset
     this.#appendedEnd = this.#confirmedEnd
-    this.#nextBase = opened.state.base
-    this.#collector = new SegmentCollector(opened.options)
-    this.#collector.scheduleRemoval(opened.unneededSegments, [])
+    this.#baseForNextSegment = opened.state.base
+    this.#segmentCollector = new SegmentCollector(opened.options)
+    this.#segmentCollector.scheduleRemoval(opened.unneededSegments, [])
   }
 
   /**
@@ -193,7 +193,7 @@ export class Wal {
       header,
       state: new LogState(header),
       salts: new Map(),
-      tail: { hardState: undefined, entries: [] },
+      unconfirmedTail: { hardState: undefined, entries: [] },
       cutBytes: 0,
     })
   }
@@ -209,17 +209,17 @@ export class Wal {
    * written again in a new segment. If it throws `LogError`, it has written nothing.
    */
   static async open(options: OpenLogOptions): Promise<Wal> {
-    const { state, header, salts, confirmedEnd, tail, cutBytes } = await recover(options)
+    const { state, header, salts, confirmedEnd, unconfirmedTail, cutBytes } = await recover(options)
     // The newest segment's header has no log identity if an older version of Trivet wrote it. It is still the
     // same log, so the identity is taken from the header of an earlier segment.
     const identity = header.identity ?? (await salvageLog(options))?.identity
     const newestConfiguration =
-      tail.entries.findLast((entry) => entry.type === 'configuration') ?? state.configuration
+      unconfirmedTail.entries.findLast((entry) => entry.type === 'configuration') ?? state.configuration
     return Wal.#startInNewSegment({
       options,
       state,
       salts,
-      tail,
+      unconfirmedTail,
       cutBytes,
       header: {
         ...header,
@@ -246,7 +246,7 @@ export class Wal {
    * The last entries, which may not have been durable, are written again in that segment.
    */
   static async #startInNewSegment(plan: LogStartPlan): Promise<Wal> {
-    const { options, state, tail, salts, header } = plan
+    const { options, state, unconfirmedTail, salts, header } = plan
     const { disk, directory } = options
     const { temporaryFiles, segments } = await listSegments(disk, directory)
     for (const name of temporaryFiles) await disk.remove(join(directory, name))
@@ -254,7 +254,7 @@ export class Wal {
     // segment survived a power loss and the previous segment did not, the log would have a gap.
     await disk.syncDirectory(directory)
     const encoder = new BatchEncoder()
-    const hasUnconfirmedTail = tail.hardState !== undefined || tail.entries.length > 0
+    const hasUnconfirmedTail = unconfirmedTail.hardState !== undefined || unconfirmedTail.entries.length > 0
     let batches: readonly BatchLocation[] = []
     const sealUnconfirmedBatches = (address: BatchAddress): Buffer => {
       const sealedBatches = encoder.seal(address)
@@ -264,14 +264,16 @@ export class Wal {
     const writer = await retryWithSpace(options, () => {
       // Encode the entries again for each attempt, because `seal` has changed the buffer's bytes in the
       // previous attempt.
-      const preparedBytes = hasUnconfirmedTail ? encoder.encode(tail.hardState, tail.entries) : 0
+      const preparedBytes = hasUnconfirmedTail
+        ? encoder.encode(unconfirmedTail.hardState, unconfirmedTail.entries)
+        : 0
       return SegmentWriter.create(
         options,
         { ...header, preparedBytes },
         hasUnconfirmedTail ? sealUnconfirmedBatches : undefined,
       )
     })
-    addToState(state, { ...tail, batches })
+    addToState(state, { ...unconfirmedTail, batches })
     salts.set(header.segment, header.salt)
     const recoveredContent = {
       base: state.base,
@@ -281,7 +283,7 @@ export class Wal {
       lastIndex: state.lastEntry.index,
       terms: [...state.terms],
       configurations: [...state.configurations],
-      repaired: { cutBytes: plan.cutBytes, rewrittenEntries: tail.entries.length },
+      repaired: { cutBytes: plan.cutBytes, rewrittenEntries: unconfirmedTail.entries.length },
     }
     const unneededSegments = segments.filter((segment) => segment < header.oldest)
     for (const segment of unneededSegments) salts.delete(segment)
@@ -297,7 +299,7 @@ export class Wal {
   }
 
   get recovered(): LogContent {
-    return this.#recovered
+    return this.#recoveredContent
   }
 
   /**
@@ -305,13 +307,13 @@ export class Wal {
    * write in progress, and later appends and installs wait for this call. A failure has the same consequences
    * as a failed append.
    */
-  async renewIdentity(incarnation = this.#recovered.incarnation): Promise<void> {
-    while ((this.#internalWrite ?? this.#writeInProgress) !== undefined)
-      await (this.#internalWrite ?? this.#writeInProgress)
+  async renewIdentity(incarnation = this.#recoveredContent.incarnation): Promise<void> {
+    while ((this.#housekeepingWrite ?? this.#writeInProgress) !== undefined)
+      await (this.#housekeepingWrite ?? this.#writeInProgress)
     const identityAndIncarnation = { incarnation, identity: nextIdentity(this.#options, undefined) }
-    await this.#runInternalWrite(async () => {
+    await this.#runHousekeepingWrite(async () => {
       await retryWithSpace(this.#options, () => this.#rollToNewSegment({ identityAndIncarnation }))
-      this.#recovered = { ...this.#recovered, ...identityAndIncarnation }
+      this.#recoveredContent = { ...this.#recoveredContent, ...identityAndIncarnation }
     })
   }
 
@@ -349,10 +351,10 @@ export class Wal {
    * an earlier call has reached this index.
    */
   compact({ index, term }: Position): void {
-    if (index <= this.#nextBase.index) return
+    if (index <= this.#baseForNextSegment.index) return
     assert(this.#state.termAt(index) === term, 'a log is compacted up to one of its entries')
     const configuration = this.#state.configurationAt(index)
-    this.#nextBase = { ...this.#state.base, index, term, configuration }
+    this.#baseForNextSegment = { ...this.#state.base, index, term, configuration }
   }
 
   /**
@@ -362,7 +364,7 @@ export class Wal {
   async cancelCompaction(): Promise<void> {
     while (this.#writeInProgress !== undefined)
       await this.#writeInProgress.catch(() => 'its caller has the error')
-    this.#nextBase = this.#state.base
+    this.#baseForNextSegment = this.#state.base
   }
 
   /**
@@ -374,8 +376,8 @@ export class Wal {
    * Must not be called during an append. Waits for `confirmTail` and `renewIdentity`. If the disk is full,
    * rejects with the code `full` and changes nothing. After any other failure the log refuses all calls.
    */
-  async install({ directory, index, term, configuration }: NewBase): Promise<void> {
-    while (this.#internalWrite !== undefined) await this.#internalWrite
+  async install({ directory, index, term, configuration }: SnapshotLogBase): Promise<void> {
+    while (this.#housekeepingWrite !== undefined) await this.#housekeepingWrite
     const { base, hardState } = this.#state
     const keepsEntries = this.#state.termAt(index) === term
     assert(index > base.index || (index === base.index && keepsEntries), 'no older state is installed')
@@ -395,7 +397,7 @@ export class Wal {
    * exit without acknowledging anything else.
    */
   async append(batch: WalAppend): Promise<void> {
-    while (this.#internalWrite !== undefined) await this.#internalWrite
+    while (this.#housekeepingWrite !== undefined) await this.#housekeepingWrite
     assert(this.#writeInProgress === undefined, 'appends must not overlap')
     this.#checkUsable()
     if (batch.hardState === undefined && batch.entries.length === 0) return
@@ -441,19 +443,19 @@ export class Wal {
     if (!isIdle || this.#writeInProgress !== undefined) return
     const shouldStartSegment = this.#isNewSegmentWorthwhile
     if (!shouldStartSegment && this.#confirmedEnd >= this.#appendedEnd) return
-    if (this.#unusableError !== undefined || this.#internalWrite !== undefined) return
-    await this.#runInternalWrite(() =>
+    if (this.#unusableError !== undefined || this.#housekeepingWrite !== undefined) return
+    await this.#runHousekeepingWrite(() =>
       shouldStartSegment ? this.#startSegmentEarly() : this.#writeEmptyConfirmingBatch(),
     )
   }
 
   /** Runs a write that the Raft core did not ask for. `append` and `install` wait for such a write. */
-  async #runInternalWrite(write: () => Promise<void>): Promise<void> {
-    this.#internalWrite = this.#runExclusively(write)
+  async #runHousekeepingWrite(write: () => Promise<void>): Promise<void> {
+    this.#housekeepingWrite = this.#runExclusively(write)
     try {
-      await this.#internalWrite
+      await this.#housekeepingWrite
     } finally {
-      this.#internalWrite = undefined
+      this.#housekeepingWrite = undefined
     }
   }
 
@@ -463,7 +465,7 @@ export class Wal {
    */
   get #isNewSegmentWorthwhile(): boolean {
     const { base, batches } = this.#state
-    const { index } = this.#nextBase
+    const { index } = this.#baseForNextSegment
     if (index <= base.index) return false
     const oldestSegment = this.#state.segmentAfter(base.index)
     const oldestNeededSegment = this.#state.segmentAfter(index)
@@ -529,9 +531,9 @@ export class Wal {
    * `keepsEntries` is false, all entries of the log are dropped.
    */
   async #rollToNewSegment({
-    base = this.#nextBase,
+    base = this.#baseForNextSegment,
     keepsEntries = true,
-    identityAndIncarnation = this.#recovered as IdentityAndIncarnation,
+    identityAndIncarnation = this.#recoveredContent as IdentityAndIncarnation,
   } = {}): Promise<void> {
     const { index, term, configuration } = base
     const latestConfiguration = this.#state.configuration
@@ -558,7 +560,7 @@ export class Wal {
     this.#writer = writer
     this.#confirmedEnd = writer.address.offset
     this.#appendedEnd = this.#confirmedEnd
-    this.#nextBase = base
+    this.#baseForNextSegment = base
     await oldWriter.close()
     if (keepsEntries) this.#state.rebase(base)
     else this.#state.resetTo(base)
@@ -571,7 +573,7 @@ export class Wal {
     const oldestSegment = this.#state.segmentAfter(base.index) ?? this.#writer.address.segment
     const unneededSegments = [...this.#salts.keys()].filter((segment) => segment < oldestSegment)
     for (const segment of unneededSegments) this.#salts.delete(segment)
-    this.#collector.scheduleRemoval(unneededSegments, this.#readsInProgress)
+    this.#segmentCollector.scheduleRemoval(unneededSegments, this.#readsInProgress)
   }
 
   /**
@@ -607,7 +609,7 @@ export class Wal {
       syncs: this.#syncCount,
       bytes: this.#appendedBytes,
       durations: this.#appendDurations.counts,
-      segments: this.#salts.size + this.#collector.size,
+      segments: this.#salts.size + this.#segmentCollector.size,
     }
   }
 
@@ -621,7 +623,7 @@ export class Wal {
       this.#unusableError = new Error('The log is closed.')
       if (this.#confirmedEnd < this.#appendedEnd) await this.#writeEmptyConfirmingBatch()
     }
-    await this.#collector.waitForRemovals()
+    await this.#segmentCollector.waitForRemovals()
     await this.#writer.close()
   }
 
@@ -637,7 +639,10 @@ export class Wal {
         currentHardState.votedFor === undefined || hardState.votedFor === currentHardState.votedFor
       assert(hardState.term > currentHardState.term || keepsVote, 'a vote is given once in a term')
     }
-    assert((entries[0]?.index ?? Infinity) > this.#nextBase.index, 'committed entries must not be replaced')
+    assert(
+      (entries[0]?.index ?? Infinity) > this.#baseForNextSegment.index,
+      'committed entries must not be replaced',
+    )
     let previousEntry: Entry | undefined
     for (const entry of entries) {
       if (previousEntry === undefined) assert(this.#state.canAppend(entry), 'entries follow the log')

@@ -5,10 +5,10 @@ import { eventOf, type RecordChange } from '../rows/record-change.ts'
 import type { WatchLog } from './watch-log.ts'
 
 /**
- * A subscriber to the feed. Its optional `recorded` callback receives each raw change before any subscriber
+ * A subscriber to the feed. Its optional `onRecordChange` callback receives each raw change before any subscriber
  * receives the event for that change.
  */
-type Subscriber = ChangeListener & { readonly recorded?: (change: RecordChange) => void }
+type Subscriber = ChangeListener & { readonly onRecordChange?: (change: RecordChange) => void }
 
 export class ChangeFeed {
   /** The name of the token that issued the current command. */
@@ -24,7 +24,7 @@ export class ChangeFeed {
   readonly #pendingChanges: (RecordChange | undefined)[] = []
   #pendingCount = 0
   /** The number of changes that the current command has made so far. */
-  #changeCount = 0
+  #changeCountOfCommand = 0
 
   constructor(watchLog: WatchLog) {
     this.watchLog = watchLog
@@ -40,7 +40,7 @@ export class ChangeFeed {
 
   /** Called when the current command changes a key. */
   add(change: RecordChange): void {
-    change.n = ++this.#changeCount
+    change.n = ++this.#changeCountOfCommand
     this.#pendingChanges[this.#pendingCount++] = change
   }
 
@@ -55,7 +55,7 @@ export class ChangeFeed {
 
   /** Marks the last change of the current revision, and publishes the remaining changes. */
   finishRevision(): void {
-    this.#changeCount = 0
+    this.#changeCountOfCommand = 0
     if (this.#pendingCount > 0) {
       const lastChange = this.#pendingChanges[this.#pendingCount - 1] as RecordChange
       lastChange.last = true
@@ -82,8 +82,8 @@ export class ChangeFeed {
     for (let changeIndex = 0; changeIndex < count; changeIndex++) {
       const change = pendingChanges[changeIndex] as RecordChange
       this.watchLog.record(change)
-      for (const { recorded, onChanges, wantsStore } of this.#subscribers) {
-        recorded?.(change)
+      for (const { onRecordChange, onChanges, wantsStore } of this.#subscribers) {
+        onRecordChange?.(change)
         needsEvents ||= onChanges !== undefined && wantsStore?.(change.store) !== false
       }
     }

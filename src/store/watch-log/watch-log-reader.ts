@@ -13,7 +13,7 @@ import { decodeRecord, StateCorruptError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
 import { isPointer, revisionInPointer } from '../values/value-pointer.ts'
 import type { WatchLogRevisionRange } from './watch-log.ts'
-import { decodeChunk, rangeOf, readHeader, replacedKey, type WatchLogEvent } from './watch-log-rows.ts'
+import { decodeChunk, rangeOf, readHeader, replacedRecordKey, type WatchLogEvent } from './watch-log-rows.ts'
 
 /** Selects the events to read from the watch log. */
 export type WatchLogQuery = {
@@ -49,12 +49,12 @@ export class WatchLogGoneError extends Error {
 const maxGroupBytes = 1024 * 1024
 
 /**
- * Tracks which past values the watch log can no longer provide. `through` is the last revision whose replaced
+ * Tracks which past values the watch log can no longer provide. `lostThroughRevision` is the last revision whose replaced
  * value was unreadable. No current key needs that value, so nothing is repaired, and the watch log simply
  * begins after that revision.
  */
 export type WatchLogLoss = {
-  through: number
+  lostThroughRevision: number
   /** For each store number, the last revision whose value was trimmed from that store's history. */
   readonly trimmedThroughByStore: Map<number, number>
 }
@@ -70,7 +70,7 @@ export type WatchLogSource = {
    * Looks up replaced versions in their store's history. Returns their values in order, with undefined for a
    * version that the history lacks.
    */
-  readonly historyValues: (
+  readonly findValuesInHistory: (
     store: number,
     versions: readonly WrittenVersion[],
   ) => Promise<readonly (Uint8Array | undefined)[]>
@@ -87,7 +87,7 @@ export function openWatchLog(
 ): WatchLogReader {
   const { guardRead, loss } = source
   return {
-    since: Math.max(since, loss.through, loss.trimmedThroughByStore.get(store) ?? 0),
+    since: Math.max(since, loss.lostThroughRevision, loss.trimmedThroughByStore.get(store) ?? 0),
     through,
     pages: (query) => guardEachStep(readPages(source, through, query), guardRead),
   }
@@ -214,7 +214,7 @@ async function valuesOf(source: WatchLogSource, setEvents: readonly WatchLogEven
     await findValuesInCurrentRecords(level, eventsWithoutValue(), valuesByEvent)
   })
   const remainingEvents = eventsWithoutValue()
-  const values = await source.historyValues(firstEvent.store, remainingEvents)
+  const values = await source.findValuesInHistory(firstEvent.store, remainingEvents)
   for (const [at, event] of remainingEvents.entries()) {
     const value = values[at]
     if (value !== undefined) valuesByEvent.set(event, value)
@@ -241,13 +241,15 @@ async function findValuesInReplacedRecords(
 ): Promise<void> {
   try {
     const rows = await level.getMany(
-      setEvents.map((event) => replacedKey(event.revision, recordKeyOf(event))),
+      setEvents.map((event) => replacedRecordKey(event.revision, recordKeyOf(event))),
     )
     for (const [at, event] of setEvents.entries()) addValueIfMatching(event, rows[at], valuesByEvent)
   } catch (error) {
     if (!(error instanceof StateCorruptError)) throw error
-    loss.through = Math.max(loss.through, setEvents.at(-1)?.revision ?? 0)
-    throw new WatchLogGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
+    loss.lostThroughRevision = Math.max(loss.lostThroughRevision, setEvents.at(-1)?.revision ?? 0)
+    throw new WatchLogGoneError(
+      `The changes up to revision ${loss.lostThroughRevision} cannot be read any more.`,
+    )
   }
 }
 

@@ -15,9 +15,9 @@ import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts
  * A block is a run of consecutive revisions whose events are removed from the watch log together. The size of
  * a replaced record counts towards the block of the revision that replaced it.
  */
-export type Block = {
+export type EventBlock = {
   /** The last revision of the block. */
-  readonly last: number
+  readonly lastRevision: number
   /** The log time of the block's last event. */
   readonly time: number
   readonly bytes: number
@@ -34,8 +34,8 @@ export type WatchLogHeader = {
    * These two fields describe the block of events that is still being filled: the log time of its first
    * event, or undefined if it is empty, and its size in bytes.
    */
-  readonly openedAt: number | undefined
-  readonly bytes: number
+  readonly openBlockStartTime: number | undefined
+  readonly openBlockBytes: number
 }
 
 const rowFormat = 2
@@ -57,15 +57,15 @@ function revisionKey(table: readonly [number, number], revision: number, suffixB
  * `rowKey`. The row's checksum covers that original key, so it can still be verified, and the row is stored
  * unchanged.
  */
-export function replacedKey(revision: number, rowKey: Uint8Array): Buffer {
+export function replacedRecordKey(revision: number, rowKey: Uint8Array): Buffer {
   const key = revisionKey(watchLogTables.replaced, revision, rowKey.length)
   key.set(rowKey, replacedKeyPrefixSize)
   return key
 }
 
-/** Like `replacedKey`, but reads the revision from the first bytes of the record's row. */
+/** Like `replacedRecordKey`, but reads the revision from the first bytes of the record's row. */
 export function watchLogKeyForReplacedRow(rowKey: Uint8Array, row: Uint8Array): Buffer {
-  return replacedKey(revisionOf(row), rowKey)
+  return replacedRecordKey(revisionOf(row), rowKey)
 }
 
 /** The key that the record had before it was replaced. */
@@ -104,7 +104,7 @@ export type WatchLogEvent = Omit<ChangeEvent, 'record'> & {
  */
 export class EventChunk {
   /** The size of a chunk without its events, in bytes. */
-  static readonly overhead: number = chunkKeySize + sealSize
+  static readonly overheadBytes: number = chunkKeySize + sealSize
   #row = Buffer.allocUnsafe(chunkBytes / 32)
   #size = sealSize
   /** The revision of the last event, and that event's number within its revision. */
@@ -241,12 +241,12 @@ export function rangeOf(
 const headerRows = sealedRowCodec<WatchLogHeader>(rowFormat, {
   since: u48,
   through: u48,
-  openedAt: storedAs(
+  openBlockStartTime: storedAs(
     u48,
     (time) => time ?? 0,
     (time) => time || undefined,
   ),
-  bytes: u48,
+  openBlockBytes: u48,
 })
 
 export function encodeHeader(header: WatchLogHeader): Row {
@@ -259,7 +259,7 @@ export async function readHeader(level: Rows): Promise<WatchLogHeader | undefine
   return row && headerRows.decode(headerKey, row)
 }
 
-export const blockRows = tableCodec(watchLogTables.blocks, { last: u48 }, rowFormat, {
+export const blockRows = tableCodec(watchLogTables.blocks, { lastRevision: u48 }, rowFormat, {
   time: u48,
   bytes: u48,
 })

@@ -27,13 +27,13 @@ import { rowName } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, watchLogTables } from '../rows/rows.ts'
 import {
-  type Block,
   blockRows,
+  type EventBlock,
   EventChunk,
   encodeHeader,
   rangeOf,
   readHeader,
-  replacedKey,
+  replacedRecordKey,
 } from './watch-log-rows.ts'
 
 export type WatchLogLimits = {
@@ -97,14 +97,14 @@ type RecordSummary = {
 /** The watch log that was found when LevelDB was opened. */
 export type LoadedWatchLog = {
   readonly since: number
-  readonly blocks: readonly Block[]
-  readonly openedAt: number | undefined
-  readonly bytes: number
+  readonly blocks: readonly EventBlock[]
+  readonly openBlockStartTime: number | undefined
+  readonly openBlockBytes: number
 }
 
 /** Returns an empty watch log that begins after the revision `since`. */
 export function emptyWatchLog(since: number): LoadedWatchLog {
-  return { since, blocks: [], openedAt: undefined, bytes: 0 }
+  return { since, blocks: [], openBlockStartTime: undefined, openBlockBytes: 0 }
 }
 
 /**
@@ -115,12 +115,12 @@ export function emptyWatchLog(since: number): LoadedWatchLog {
 export async function loadWatchLog(level: Rows, revision: number): Promise<LoadedWatchLog> {
   const header = await readHeader(level)
   if (header?.through !== revision) return emptyWatchLog(revision)
-  const { since, openedAt, bytes } = header
-  const blocks: Block[] = []
+  const { since, openBlockStartTime, openBlockBytes } = header
+  const blocks: EventBlock[] = []
   for await (const [key, value] of level.iterator(rangeOf(watchLogTables.blocks, since + 1, revision))) {
     blocks.push(blockRows.decode(key, value))
   }
-  return { since, blocks, openedAt, bytes }
+  return { since, blocks, openBlockStartTime, openBlockBytes }
 }
 
 /** The range of the watch log: it has every event after the revision `since`, up to `through`. */
@@ -144,7 +144,7 @@ export class WatchLog {
   /** The current time, and whether disk space is low, as of the last call of `updateAge`. */
   #currentTime = 0
   #isSpaceLow = false
-  readonly #blocks: Block[]
+  readonly #blocks: EventBlock[]
   /** The total size of the closed blocks. */
   #closedBlockBytes: number
   /**
@@ -156,13 +156,13 @@ export class WatchLog {
   /** The revision and log time of the last event. */
   #lastEvent: { revision: number; time: number }
   /** The finished rows for the next batch, and the chunk of events that is being filled. */
-  #rows: Row[] = []
+  #unflushedRows: Row[] = []
   #chunk: EventChunk | undefined
   /** The replaced records for the next batch, each with the revision that wrote it. */
   #replacedRecords: { readonly revision: number; readonly row: Row }[] = []
   #unflushedBytes = 0
   /** The total size of the keys that the last revision changed. */
-  #revisionKeyBytes = 0
+  #keyBytesOfLastRevision = 0
   /** The revision whose events are not recorded (see `skipIfLarge`). */
   #skippedRevision = 0
   /** The range of the watch log according to the batch that is being written. */
@@ -178,8 +178,8 @@ export class WatchLog {
     this.#durableRange = this.#flushingRange
     this.#blocks = [...loaded.blocks]
     this.#closedBlockBytes = loaded.blocks.reduce((sum, { bytes }) => sum + bytes, 0)
-    this.#openBlockStartTime = loaded.openedAt
-    this.#openBlockBytes = loaded.bytes
+    this.#openBlockStartTime = loaded.openBlockStartTime
+    this.#openBlockBytes = loaded.openBlockBytes
     this.#lastEvent = { revision, time }
   }
 
@@ -189,7 +189,7 @@ export class WatchLog {
   }
 
   /** The approximate memory of the rows that wait for the next batch, in bytes. */
-  get waitingBytes(): number {
+  get unflushedBytes(): number {
     return this.#unflushedBytes
   }
 
@@ -216,7 +216,8 @@ export class WatchLog {
       this.#closeBlock()
     this.#openBlockStartTime ??= time
     this.#addEvent(change, hasInlineValue(change.mayOmitValue, change.after?.size ?? 0))
-    this.#revisionKeyBytes = (n === 1 ? 0 : this.#revisionKeyBytes) + keySizeOfRecord(change.rowKey)
+    this.#keyBytesOfLastRevision =
+      (n === 1 ? 0 : this.#keyBytesOfLastRevision) + keySizeOfRecord(change.rowKey)
     this.#lastEvent.revision = revision
     this.#lastEvent.time = time
     if (change.last && this.#openBlockBytes >= bytes * blockSizeFraction) this.#closeBlock()
@@ -225,7 +226,7 @@ export class WatchLog {
   /**
    * Whether the watch log needs a copy of this record when the record is replaced or removed. It does if it
    * still has the event that wrote the record, and that event lacks the value. The caller must then call
-   * `addReplaced`.
+   * `addReplacedRecord`.
    */
   needsCopyOf({ revision, createdRevision, size }: RecordSummary): boolean {
     return revision > this.#keptAfterRevision && !hasInlineValue(createdRevision === revision, size)
@@ -235,8 +236,8 @@ export class WatchLog {
    * Keeps a replaced or removed record for which `needsCopyOf` is true. `row` is the record's row under
    * `rowKey`.
    */
-  addReplaced(revision: number, rowKey: Uint8Array, row: Uint8Array | DeferredRow): void {
-    const key = replacedKey(revision, rowKey)
+  addReplacedRecord(revision: number, rowKey: Uint8Array, row: Uint8Array | DeferredRow): void {
+    const key = replacedRecordKey(revision, rowKey)
     const isDeferred = row instanceof DeferredRow
     this.#replacedRecords.push({
       revision,
@@ -259,7 +260,7 @@ export class WatchLog {
     this.#openBlockStartTime = undefined
     this.#openBlockBytes = 0
     this.#lastEvent = { revision, time }
-    this.#rows = []
+    this.#unflushedRows = []
     this.#replacedRecords = []
     this.#chunk = undefined
     this.#unflushedBytes = 0
@@ -271,7 +272,8 @@ export class WatchLog {
    * because watchers must then read its events from there.
    */
   restartIfLarge(revision: number, time: number): void {
-    const isLarge = this.#lastEvent.revision === revision && this.#revisionKeyBytes > maxKeyBytesPerRevision
+    const isLarge =
+      this.#lastEvent.revision === revision && this.#keyBytesOfLastRevision > maxKeyBytesPerRevision
     if (isLarge || revision === this.#skippedRevision) this.restart(revision, time)
   }
 
@@ -309,16 +311,16 @@ export class WatchLog {
     this.#flushingRange = { since: this.#keptAfterRevision, through: revision }
     const header = encodeHeader({
       ...this.#flushingRange,
-      openedAt: this.#openBlockStartTime,
-      bytes: this.#openBlockBytes,
+      openBlockStartTime: this.#openBlockStartTime,
+      openBlockBytes: this.#openBlockBytes,
     })
     // A replaced record whose event was just dropped is not written, because no reader can ask for it.
     const replacedRows = this.#replacedRecords
       .filter((record) => record.revision > this.#keptAfterRevision)
       .map(({ row }) => row)
-    const rows = [...this.#rows, ...replacedRows, header]
+    const rows = [...this.#unflushedRows, ...replacedRows, header]
     this.#replacedRecords = []
-    this.#rows = []
+    this.#unflushedRows = []
     this.#unflushedBytes = 0
     return rows
   }
@@ -370,7 +372,7 @@ export class WatchLog {
     let size = 0
     if (this.#chunk === undefined) {
       this.#chunk = new EventChunk()
-      size = EventChunk.overhead
+      size = EventChunk.overheadBytes
     }
     size += this.#chunk.add(change, withValue)
     this.#openBlockBytes += size
@@ -380,7 +382,7 @@ export class WatchLog {
 
   #closeChunk(): void {
     if (this.#chunk === undefined) return
-    this.#rows.push(this.#chunk.seal())
+    this.#unflushedRows.push(this.#chunk.seal())
     this.#chunk = undefined
     this.#unflushedBytes += rowOverheadBytes
   }
@@ -389,12 +391,16 @@ export class WatchLog {
     // Finish the current row of events (the chunk) first. A row is removed together with its block, so all
     // its events must belong to that block.
     this.#closeChunk()
-    const block = { last: this.#lastEvent.revision, time: this.#lastEvent.time, bytes: this.#openBlockBytes }
+    const block = {
+      lastRevision: this.#lastEvent.revision,
+      time: this.#lastEvent.time,
+      bytes: this.#openBlockBytes,
+    }
     this.#blocks.push(block)
     this.#closedBlockBytes += block.bytes
     this.#openBlockStartTime = undefined
     this.#openBlockBytes = 0
-    this.#rows.push(blockRows.encode(block))
+    this.#unflushedRows.push(blockRows.encode(block))
   }
 
   #dropOldBlocks(time: number): void {
@@ -407,7 +413,7 @@ export class WatchLog {
       this.#closeBlock()
     for (let oldestBlock = this.#blocks[0]; oldestBlock !== undefined; oldestBlock = this.#blocks[0]) {
       if (this.bytes <= maxBytes && oldestBlock.time >= cutoffTime) return
-      this.#keptAfterRevision = oldestBlock.last
+      this.#keptAfterRevision = oldestBlock.lastRevision
       this.#closedBlockBytes -= oldestBlock.bytes
       this.#blocks.shift()
     }

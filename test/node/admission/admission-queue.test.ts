@@ -5,18 +5,18 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { AdmissionQueue } from '../../../src/node/admission/admission-queue.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import { admissionWorkLimit, type Cost } from '../../../src/store/command-costs.ts'
+import { admissionWorkLimit, type CommandCost } from '../../../src/store/command-costs.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { bytes, set, tokens } from '../../support/state-fixtures.ts'
 
-const costs: Readonly<Record<string, Cost>> = {
-  nothing: { work: 0, largeRanges: [] },
-  tiny: { work: admissionWorkLimit / 50, largeRanges: [] },
-  medium: { work: 0.3 * admissionWorkLimit, largeRanges: [] },
-  full: { work: admissionWorkLimit, largeRanges: [] },
-  range: { work: admissionWorkLimit, largeRanges: [{ from: 'a', to: 'b' }] },
+const costs: Readonly<Record<string, CommandCost>> = {
+  nothing: { work: 0, largeDeletedRanges: [] },
+  tiny: { work: admissionWorkLimit / 50, largeDeletedRanges: [] },
+  medium: { work: 0.3 * admissionWorkLimit, largeDeletedRanges: [] },
+  full: { work: admissionWorkLimit, largeDeletedRanges: [] },
+  range: { work: admissionWorkLimit, largeDeletedRanges: [{ from: 'a', to: 'b' }] },
 }
 
 const subjects = ['ann', 'bob'].map((name) => ({

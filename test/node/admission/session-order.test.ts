@@ -192,14 +192,14 @@ it(
     const node = cluster.node(id)
     const within = (ms: number) => ({ deadline: performance.now() + ms })
     await node.execute(openSession(1, token), within(3000))
-    const measured = Promise.withResolvers<{ work: number; largeRanges: [] }>()
+    const measured = Promise.withResolvers<{ work: number; largeDeletedRanges: [] }>()
     Object.assign(node.internals?.machine?.costs ?? {}, { measure: () => measured.promise })
     const deleted = node.execute(range('a/'), within(3000))
     await node.execute(write('b'), within(100))
     await expect(node.execute(write('a/1', inSession(1, 3)), within(100))).rejects.toMatchObject({
       code: 'overloaded',
     })
-    measured.resolve({ work: 1, largeRanges: [] })
+    measured.resolve({ work: 1, largeDeletedRanges: [] })
     await deleted
     expect([await cluster.get(id, 'a/1'), await cluster.get(id, 'b')]).toEqual([undefined, 'later'])
     // The refused set has left the session's queue, so its retry need not wait.

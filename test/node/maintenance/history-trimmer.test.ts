@@ -24,8 +24,8 @@ it('shrinks the largest history first, in steps of 64 MiB, while the disks are f
           histories: {
             storesDueForTrim: (_, maxBytes) =>
               sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
-            takeGrowth: () => new Map(),
-            get largestBytes() {
+            takeGrowthInTrimCommands: () => new Map(),
+            get largestHistoryBytes() {
               return Math.max(...sizes)
             },
           },
@@ -62,7 +62,7 @@ it("trims a store's history of old values as fast as writers add to it, even if 
     if (sizes.length < 3) await write()
     round = undefined
     await machine.run(...commands)
-    sizes.push(machine.state.garbage.histories.largestBytes)
+    sizes.push(machine.state.garbage.histories.largestHistoryBytes)
   }
   const trimmer = new HistoryTrimmer({
     replica: {
@@ -81,7 +81,7 @@ it("trims a store's history of old values as fast as writers add to it, even if 
     logger: pino({ level: 'silent' }),
   })
   await write()
-  const written = machine.state.garbage.histories.largestBytes
+  const written = machine.state.garbage.histories.largestHistoryBytes
   await trimmer.tick()
   expect(Math.max(...sizes)).toBeLessThan(written)
   expect(sizes.at(-1)).toBeLessThanOrEqual(MiB)

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { LowSpaceDetector } from '../../../src/node/monitoring/free-space.ts'
-import { Reserve } from '../../../src/store/disk/reserve.ts'
+import { DiskSpaceReserve } from '../../../src/store/disk/reserve.ts'
 import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
 const MiB = 1024 * 1024
@@ -36,7 +36,7 @@ describe('the file that reserves disk space', () => {
     const disk = new MemoryDisk({ seed: 1, ...(capacity === undefined ? {} : { capacity }) })
     await disk.makeDirectory('/data')
     await disk.syncDirectory('/')
-    return { disk, reserve: new Reserve({ disk, ...reserveFile }) }
+    return { disk, reserve: new DiskSpaceReserve({ disk, ...reserveFile }) }
   }
 
   it('allocates the reserve file durably, releases it once, and allocates it again (rule 27)', async () => {
@@ -61,11 +61,11 @@ describe('the file that reserves disk space', () => {
   it('resumes the allocation of the reserve file after a crash', async () => {
     const { disk } = await make()
     const stopped = disk.stopAfter(4)
-    void new Reserve({ disk, ...reserveFile }).allocate()
+    void new DiskSpaceReserve({ disk, ...reserveFile }).allocate()
     await stopped
     disk.crash()
     expect(disk.contents(reserveFile.path).length).toBeLessThan(reserveFile.bytes)
-    expect(await new Reserve({ disk, ...reserveFile }).allocate()).toBe(true)
+    expect(await new DiskSpaceReserve({ disk, ...reserveFile }).allocate()).toBe(true)
     expect(disk.contents(reserveFile.path)).toHaveLength(reserveFile.bytes)
   })
 })

@@ -20,7 +20,11 @@ it('waits longer between LevelDB flushes under steady writes than after an idle 
     flushEveryMs: 50,
     lastBatchNumber: 0,
     durableIndex: 0,
-    captureExtraRows: () => ({ lastApplied: 1, meta: { key: bytes('k'), value: bytes('v') }, localRows: [] }),
+    captureExtraRows: () => ({
+      lastApplied: 1,
+      metaRow: { key: bytes('k'), value: bytes('v') },
+      localRows: [],
+    }),
     onBatchDurable: () => {},
     onFailure: () => {},
   })

@@ -37,7 +37,7 @@ it('finds the first block whose upper bound is not below the key, even if severa
         Buffer,
         Buffer,
       ]
-      const index = new BlockIndex(indexOf(limits), { smallest, largest })
+      const index = new BlockIndex(indexOf(limits), { smallestKey: smallest, largestKey: largest })
       for (const [one] of [...drawn, ...drawn]) {
         const offset = limits.findIndex((limit) => limit.compare(one) >= 0) * (blockBytes + trailerSize)
         expect(index.findBlock(one)).toEqual({ offset, size: blockBytes })

@@ -113,7 +113,7 @@ describe("scanning LevelDB's table files directly", () => {
   it('sorts table files by their first key, and puts the table with the newer version first if the keys are equal', () => {
     const table = (key: string, change: number): LiveTable => {
       const smallest = Buffer.concat([Buffer.from(key), Buffer.of(1, change, 0, 0, 0, 0, 0, 0)])
-      return { level: 1, number: change, bytes: 0, smallest, largest: smallest }
+      return { level: 1, number: change, bytes: 0, smallestKey: smallest, largestKey: smallest }
     }
     const tables = [table('b', 5), table('a\0', 4), table('a', 1), table('a', 3)]
     expect(tables.sort(compareTablesByFirstRow).map(({ number }) => number)).toEqual([3, 1, 4, 5])

@@ -18,7 +18,7 @@ import {
   trailerSize,
 } from '../../../src/store/leveldb/level-table.ts'
 import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
-import { TableRun } from '../../../src/store/leveldb/table-run.ts'
+import { SortedRunCursor } from '../../../src/store/leveldb/table-run.ts'
 import { salvageTable } from '../../../src/store/leveldb/table-salvage.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { TestStates } from '../../support/state-fixtures.ts'
@@ -88,7 +88,7 @@ it("refuses to scan a data block that overlaps the table's index", async () => {
   const sizeAt = index.offset + 3 + file.readUInt8(index.offset + 1) + 1
   expect(file[sizeAt]).toBe(checkIndexAndFilter(file)[0]?.location.size)
   await writeFile(path, file.with(sizeAt, index.offset - trailerSize + 1))
-  const run = new TableRun(realDisk, dirname(path), [table], empty.key)
+  const run = new SortedRunCursor(realDisk, dirname(path), [table], empty.key)
   onTestFinished(() => run.close())
   await expect(run.seekToStart()).rejects.toThrow('reaches past its end')
 })

@@ -12,8 +12,8 @@ import {
   maxBatchedBytes,
   maxBodyBytes,
   maxCommandBytes,
+  maxExportLineBytes,
   maxKeyBytes,
-  maxLineBytes,
   maxRowBytes,
   maxValueBytes,
 } from '../../../src/store/model/bounds.ts'
@@ -96,7 +96,7 @@ describe('the largest value that can be configured', () => {
     expect(frame + extraValueBytes).toBeLessThanOrEqual(maxRowBytes)
     expect(maxFrameBytes).toBe(maxRowBytes)
     const line = JSON.stringify({ key: '\u0001'.repeat(maxKeyBytes), contentType, value: '' })
-    expect(line.length + Math.ceil((maxValueBytes * 4) / 3)).toBeLessThan(maxLineBytes)
+    expect(line.length + Math.ceil((maxValueBytes * 4) / 3)).toBeLessThan(maxExportLineBytes)
   })
 })
 

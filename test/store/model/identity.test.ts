@@ -129,7 +129,7 @@ describe('token ownership', () => {
       token('child', 'child', { mintedBy: 'minter' }),
     ])
     const chain = [token('a', 'a', { mintedBy: 'worker' }), token('b', 'b', { mintedBy: 'a' })]
-    table.replaceBy(
+    table.replaceContentWith(
       runToCompletion(
         mergeTokens([token('worker', 'restored'), token('minter', 'same'), ...chain], table, {
           commandVersion: 8,

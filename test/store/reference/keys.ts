@@ -2,7 +2,7 @@
 
 import type { Command, FixedExpiry, KeyCommand, Operation, Ttl } from '../../../src/store/model/commands.ts'
 import type { Item } from '../../../src/store/model/items.ts'
-import type { Leased } from '../../../src/store/model/leases.ts'
+import type { LeaseExpiry } from '../../../src/store/model/leases.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { mayAccess } from './access.ts'
@@ -227,7 +227,7 @@ function put(model: Model, records: Map<string, ModelRecord>, key: string, recor
   model.writtenByCommand.add(record)
 }
 
-function expiryOf(model: Model, ttl: Ttl | FixedExpiry | Leased | undefined): number | undefined {
+function expiryOf(model: Model, ttl: Ttl | FixedExpiry | LeaseExpiry | undefined): number | undefined {
   if (typeof ttl === 'object') return 'until' in ttl ? ttl.until : undefined
   return typeof ttl === 'number' ? model.time + ttl : undefined
 }

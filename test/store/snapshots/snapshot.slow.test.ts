@@ -260,7 +260,7 @@ describe('the receiver of a snapshot', () => {
     const key = recordKey(1, bytes('a'))
     const first = (size: number) =>
       encodeChunk({
-        index,
+        snapshotIndex: index,
         after: undefined,
         next: encodeCursor({ key, sentBytes: 1 }),
         fragments: [{ key, valueSize: size, offset: 0, bytes: bytes('a') }],
@@ -453,7 +453,7 @@ describe('the receiver of a snapshot', () => {
       })
       const adding = chunks.map((chunk) => () => {
         const content = decodeChunk(chunk)
-        return loader.add(what === 'index' ? encodeChunk({ ...content, index: 21 }) : chunk)
+        return loader.add(what === 'index' ? encodeChunk({ ...content, snapshotIndex: 21 }) : chunk)
       })
       for (const add of adding) await add()
       await expect(loader.finish()).rejects.toThrow(StateCorruptError)

@@ -5,7 +5,7 @@ import { globSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Level } from 'level'
-import { batchSlotsRange, tables, watchLogTables } from '../../../src/store/rows/rows.ts'
+import { batchNumberRowsRange, tables, watchLogTables } from '../../../src/store/rows/rows.ts'
 import type { Values } from './measures.ts'
 import { MiB } from './resources.ts'
 
@@ -84,7 +84,7 @@ function classify(key: Buffer, bytes: number): readonly [name: keyof Counts, amo
   if (table === tables.leases || table === tables.leasedKeys) return ['leases', 1]
   if (table === tables.tokens) return ['tokens', bytes / 1024]
   if (table === tables.audit) return ['audit', bytes / 1024]
-  if (key.compare(batchSlotsRange.lt) < 0) return ['batches', 1]
+  if (key.compare(batchNumberRowsRange.lt) < 0) return ['batches', 1]
   const isWatchLog = table === 0 && Object.values(watchLogTables).some(([, id]) => id === localTable)
   return isWatchLog ? ['watchLog', bytes / MiB] : ['otherRows', 1]
 }

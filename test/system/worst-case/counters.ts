@@ -117,7 +117,7 @@ function countReads(): void {
     })
   }
   afterRead(ValueFiles.prototype, 'read', countRow)
-  after(ValueFiles.prototype, 'readNow', (_, row: Uint8Array) => countRow(row))
+  after(ValueFiles.prototype, 'readBlocking', (_, row: Uint8Array) => countRow(row))
 }
 
 function countVisits(): void {

@@ -12,7 +12,7 @@ import { type Decision, refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
 
 /** The state that the commands for stores and tokens read and change. */
-export type AdminState = Pick<
+export type AdminCommandState = Pick<
   ReadContext,
   'stores' | 'tokens' | 'clusterMaxValueBytes' | 'limits' | 'commandVersion'
 > & {
@@ -38,7 +38,7 @@ export function isAdmin({ principal }: Token): boolean {
 
 export function createStore(
   definition: StoreDefinition,
-  { token, stores, clusterMaxValueBytes, limits }: AdminState,
+  { token, stores, clusterMaxValueBytes, limits }: AdminCommandState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const { name, maxValueBytes = clusterMaxValueBytes } = definition
@@ -50,14 +50,14 @@ export function createStore(
     return refused('invalid-request', { limit: clusterMaxValueBytes })
   if (stores.byNamespace(name) !== undefined) return refused('store-exists')
   const limit = limits.stores
-  if (stores.counts.named >= limit) return refused('overloaded', { limit, field: 'stores' })
+  if (stores.counts.namedStores >= limit) return refused('overloaded', { limit, field: 'stores' })
   return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
 }
 
 export function updateStore(
   namespace: Namespace,
   changes: SettingChanges,
-  { token, stores, commandVersion }: AdminState,
+  { token, stores, commandVersion }: AdminCommandState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace(namespace)
@@ -67,12 +67,12 @@ export function updateStore(
     return refused('invalid-request', { limit: settingMaximums[invalidSettingName] })
   const execute = (): void => {
     stores.update(store, changes)
-    if (supports(commandVersion, 'lockAllowance')) stores.recordExcess(store)
+    if (supports(commandVersion, 'lockAllowance')) stores.recordExcessOverQuota(store)
   }
   return { outcome: { type: 'storeUpdated' }, execute }
 }
 
-export function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
+export function dropStore(name: string, { token, stores }: AdminCommandState): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace(name)
   if (store === undefined) return refused('no-such-store')
@@ -86,7 +86,7 @@ export function dropStore(name: string, { token, stores }: AdminState): AdminDec
 
 export function* removeApp(
   { app }: CommandOf<'removeApp'>,
-  { token, stores, tokens }: AdminState,
+  { token, stores, tokens }: AdminCommandState,
 ): Generator<void, AdminDecision> {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace({ app, prefix: new Uint8Array() })

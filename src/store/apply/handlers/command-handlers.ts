@@ -39,17 +39,23 @@ import {
   fetchForWriteSet,
   planKeyPurge,
 } from '../fetch.ts'
-import { clientOf } from '../steps.ts'
+import { writeSenderOf } from '../steps.ts'
 import {
+  type AdminCommandState,
   type AdminDecision,
-  type AdminState,
   createStore,
   dropStore,
   removeApp,
   updateStore,
 } from './admin.ts'
 import { decideLease } from './leases.ts'
-import { decideCollect, decideCollectRange, decideExpire, decideKey, decideRange } from './record-commands.ts'
+import {
+  decideCollectDroppedStore,
+  decideCollectRange,
+  decideExpire,
+  decideKeyCommand,
+  decideRangeDelete,
+} from './record-commands.ts'
 import type { Restore } from './restore.ts'
 import { expireLogins, logIn, mintToken, revokeToken, rotateToken, updateToken } from './token-commands.ts'
 import { decideTransaction } from './transaction.ts'
@@ -72,13 +78,13 @@ type Handler<C> = CommandFetch<C> & {
   )
 
 const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> } = {
-  set: { decide: decideKey },
-  delete: { decide: decideKey },
-  increment: { decide: decideKey },
-  touch: { decide: decideKey },
+  set: { decide: decideKeyCommand },
+  delete: { decide: decideKeyCommand },
+  increment: { decide: decideKeyCommand },
+  touch: { decide: decideKeyCommand },
   deleteRange: {
     fetchRecords: fetchForRangeDelete,
-    decide: decideRange,
+    decide: decideRangeDelete,
     audit: (command, outcome) =>
       outcome.type === 'rangeDeleted' ? [rangeDeleteAction(command, outcome.deleted)] : [],
   },
@@ -161,7 +167,7 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
     audit: ({ report }) => [describeReport(report)],
   },
   expire: { needsToken: false, fetchRecords: fetchExpiredRecords, decide: decideExpire },
-  collect: { needsToken: false, fetchRecords: fetchDroppedStoreRecords, decide: decideCollect },
+  collect: { needsToken: false, fetchRecords: fetchDroppedStoreRecords, decide: decideCollectDroppedStore },
   collectRange: {
     needsToken: false,
     fetchRecords: (_, fetch) => fetch.readNextHiddenRows(),
@@ -195,7 +201,7 @@ export function handlerOf(type: Command['type']): Handler<Command> {
  * revision like every write. So a client can wait for that revision on any node, and then sees the change.
  */
 function asAdminHandler<C>(
-  decide: (command: C, state: AdminState) => AdminDecision | DecisionGenerator<AdminDecision>,
+  decide: (command: C, state: AdminCommandState) => AdminDecision | DecisionGenerator<AdminDecision>,
 ): (command: C, context: HandlerContext) => DecisionGenerator {
   return function* (command: C, { state, step, token }: HandlerContext): DecisionGenerator {
     const { stores, tokens, clusterMaxValueBytes, limits, logTime: time } = state
@@ -239,7 +245,7 @@ function asAdminHandler<C>(
  */
 function openSession({ session }: CommandOf<'openSession'>, { state, token }: HandlerContext): Decision {
   if (token.principal.type === 'monitor') return refused('access-denied')
-  return { outcome: state.clientOutcomes.openSession(clientOf(token, state), session) }
+  return { outcome: state.clientOutcomes.openSession(writeSenderOf(token, state), session) }
 }
 
 function decidePurge(
@@ -260,7 +266,7 @@ function decidePurge(
     )
   }
   return {
-    outcome: { type: 'purged', purged: purge.purgedValueCount, revision: purge.nextRevision },
+    outcome: { type: 'purged', purged: purge.purgedValueCount, revision: purge.resumeAfterRevision },
     execute,
   }
 }

@@ -24,10 +24,14 @@ const lockKeyMarker = '/.lock/'
 type Sender = { readonly state: ReadContext; readonly token: Token }
 
 /**
- * How much a command increases the lease usage of one logged-in identity (a subject). `share` is the fraction
+ * How much a command increases the lease usage of one logged-in identity (a subject). `shareOfLimits` is the fraction
  * of the limits that this subject may use.
  */
-type LeaseGrowthOfSubject = { readonly subject: string; readonly share: number; readonly added: LeaseUsage }
+type LeaseGrowthOfSubject = {
+  readonly subject: string
+  readonly shareOfLimits: number
+  readonly added: LeaseUsage
+}
 
 /** Each count of a `LeaseUsage`, and its name in a refusal. */
 const leaseUsageFields = [
@@ -61,7 +65,9 @@ export function refuseNewLease(owner: Owner, { state, token: { share } }: Sender
   const subject = subjectKeyOf(owner)
   const isLimitedToShare = subject !== undefined && share !== undefined
   return (
-    (isLimitedToShare ? checkSubjectShare({ subject, share, added: growth }, state) : undefined) ??
+    (isLimitedToShare
+      ? checkSubjectShare({ subject, shareOfLimits: share, added: growth }, state)
+      : undefined) ??
     checkLeaseUsage(limits, 'a token', leases.usageOf(owner.team), growth) ??
     checkLeaseUsage(limits, 'the cluster', leases.totalUsage, growth)
   )
@@ -114,12 +120,12 @@ function checkQuotaOfStore(
   const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
   // The keys of locks may exceed the quotas a little. A cleanup job may need a lock before it can delete
   // anything, and could otherwise never free space in a full store.
-  const allowance = growsOnlyLockKeys
+  const extraQuotaForLocks = growsOnlyLockKeys
     ? quotaAllowanceForLocks(store, readContext.limits)
     : { keys: 0, bytes: 0 }
-  if (addedKeys > 0 && store.keys + addedKeys > maxKeys + allowance.keys)
+  if (addedKeys > 0 && store.keys + addedKeys > maxKeys + extraQuotaForLocks.keys)
     return quotaExceeded('maxKeys', maxKeys)
-  if (addedBytes > 0 && store.bytes + addedBytes > maxBytes + allowance.bytes)
+  if (addedBytes > 0 && store.bytes + addedBytes > maxBytes + extraQuotaForLocks.bytes)
     return quotaExceeded('maxBytes', maxBytes)
   return undefined
 }
@@ -153,11 +159,11 @@ function checkLeaseLimits(
     countKey(totalGrowth, name, size, sign)
     growthByTeam.set(lease.team, usage)
     addedKeysByLease.set(lease, (addedKeysByLease.get(lease) ?? 0) + sign)
-    const share = shareOfLease(lease, sender, readContext)
+    const shareOfLimits = limitShareForLease(lease, sender, readContext)
     const subject =
-      share === undefined ? undefined : subjectKeyOf({ identity: lease.owner, team: lease.team })
-    if (share === undefined || subject === undefined) return
-    const growth = growthBySubject.get(subject) ?? { subject, share, added: emptyLeaseUsage() }
+      shareOfLimits === undefined ? undefined : subjectKeyOf({ identity: lease.owner, team: lease.team })
+    if (shareOfLimits === undefined || subject === undefined) return
+    const growth = growthBySubject.get(subject) ?? { subject, shareOfLimits, added: emptyLeaseUsage() }
     countKey(growth.added, name, size, sign)
     growthBySubject.set(subject, growth)
   }
@@ -193,19 +199,23 @@ function checkLeaseLimits(
  * is gone, or is a login without a share, the sender's share applies, because the owner may be an earlier
  * token of the sender. A lease of a service token has no share.
  */
-function shareOfLease({ owner }: OpenLease, sender: Token, { tokens }: ReadContext): number | undefined {
+function limitShareForLease(
+  { owner }: OpenLease,
+  sender: Token,
+  { tokens }: ReadContext,
+): number | undefined {
   if (owner === identityOf(sender)) return sender.share
   const token = tokens.byName(nameOfIdentity(owner))
   return token === undefined || token.login === true ? (token?.share ?? sender.share) : undefined
 }
 
 function checkSubjectShare(
-  { subject, share, added }: LeaseGrowthOfSubject,
+  { subject, shareOfLimits, added }: LeaseGrowthOfSubject,
   { leases, limits }: ReadContext,
 ): Refused | undefined {
   const subjectUsage = leases.usageOfSubject(subject)
   for (const [usageField, countName] of leaseUsageFields) {
-    const limit = limitForShare(limits.leases[`${countName} of a token`], share)
+    const limit = limitForShare(limits.leases[`${countName} of a token`], shareOfLimits)
     if (added[usageField] > 0 && subjectUsage[usageField] + added[usageField] > limit)
       return quotaExceeded(`${countName} of a subject`, limit)
   }

@@ -25,7 +25,7 @@ import { refuseIfOverQuota } from './quotas.ts'
 
 type GarbageCollectionContext = Omit<HandlerContext, 'token'>
 
-export function decideKey(command: KeyCommand, context: HandlerContext): Decision {
+export function decideKeyCommand(command: KeyCommand, context: HandlerContext): Decision {
   const { state, step, fetchedRows, token } = context
   const { recordLocation } = step
   if (
@@ -46,16 +46,18 @@ export function decideKey(command: KeyCommand, context: HandlerContext): Decisio
   const mutations = [{ store: recordLocation.store, location: recordLocation, before, after }]
   const quotaRefusal = refuseIfOverQuota(mutations, context)
   if (quotaRefusal !== undefined) return { outcome: quotaRefusal }
-  const { takesRevision } = definitionOf(command.type)
+  const { alwaysIncreasesRevision } = definitionOf(command.type)
   const revision = state.revision + 1
   return {
-    outcome: (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome,
-    revision: takesRevision || 'revision' in result ? revision : undefined,
+    outcome: (alwaysIncreasesRevision && !('revision' in result)
+      ? { ...result, revision }
+      : result) as Outcome,
+    revision: alwaysIncreasesRevision || 'revision' in result ? revision : undefined,
     changesPerRevision: decision.type === 'nothing' ? [] : [{ mutations }],
   }
 }
 
-export function decideRange(
+export function decideRangeDelete(
   command: CommandOf<'deleteRange'>,
   { state, fetchedRows, token }: HandlerContext,
 ): Decision {
@@ -120,7 +122,7 @@ export function* decideExpire(
   }
 }
 
-export function decideCollect(
+export function decideCollectDroppedStore(
   command: CommandOf<'collect'>,
   { state, fetchedRows }: GarbageCollectionContext,
 ): Decision {

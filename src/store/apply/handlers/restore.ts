@@ -56,7 +56,7 @@ type RunningRestore = {
   /** The backup's tokens by hash, in the order of the backup. */
   readonly tokens: Map<string, Token>
   /** The keys of the rows that store the backup's header and tokens during the restore. */
-  readonly partKeys: Uint8Array[]
+  readonly headerAndTokenRowKeys: Uint8Array[]
 }
 
 /** Tracks the running restore. At most one restore runs at a time. */
@@ -83,7 +83,7 @@ export class Restore {
         return store
       }),
       tokens: new Map(tokens.map((token) => [token.hash, token])),
-      partKeys: parts.map(({ key }) => key),
+      headerAndTokenRowKeys: parts.map(({ key }) => key),
     }
   }
 
@@ -183,7 +183,7 @@ export class Restore {
         header: { ...header, tokens: [] },
         stores: hiddenStores,
         tokens,
-        partKeys: [restoreHeaderKey],
+        headerAndTokenRowKeys: [restoreHeaderKey],
       }
       this.#dirtyRows.push(encodeRestorePart(restoreHeaderKey, bytes), encodeRestore(row))
     }
@@ -203,7 +203,7 @@ export class Restore {
       return refused('overloaded', { limit, field: 'tokens' })
     const execute = (): void => {
       const key = restoreTokensKey(number)
-      runningRestore.partKeys.push(key)
+      runningRestore.headerAndTokenRowKeys.push(key)
       this.#dirtyRows.push(encodeRestorePart(key, bytes))
       this.#recordProgress(runningRestore, { heardAt: state.logTime })
     }
@@ -268,9 +268,9 @@ export class Restore {
     const execute = (): void => {
       for (const store of hiddenStores) {
         stores.makeVisible(store)
-        if (supports(commandVersion, 'lockAllowance')) stores.recordExcess(store)
+        if (supports(commandVersion, 'lockAllowance')) stores.recordExcessOverQuota(store)
       }
-      tokens.replaceBy(mergedTokens)
+      tokens.replaceContentWith(mergedTokens)
       this.#clearRunningRestore()
       feed.notifyRestored(restoredRevision, logTime)
     }
@@ -292,7 +292,7 @@ export class Restore {
   }
 
   #clearRunningRestore(): void {
-    for (const key of [restoreKey, ...(this.#runningRestore?.partKeys ?? [])])
+    for (const key of [restoreKey, ...(this.#runningRestore?.headerAndTokenRowKeys ?? [])])
       this.#dirtyRows.push({ key, value: undefined })
     this.#runningRestore = undefined
   }

@@ -11,7 +11,7 @@ import { createMinterRestrictor } from './token-commands.ts'
 type RestoreContext = { readonly commandVersion: number; readonly limits: Limits; readonly revision: number }
 
 /**
- * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceBy`. If both
+ * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceContentWith`. If both
  * have a token with the same secret, the backup's token wins. If both use the same name, the cluster's token
  * is renamed instead of removed, so that no admin is locked out.
  *
@@ -40,9 +40,9 @@ export function* mergeTokens(
   // name.
   const replacementMinterNames = new Map<string, string>()
   yield* visitInSteps(revision === undefined ? [] : nonLoginTokens, ({ name, hash }) => {
-    const successor = backupTokensWithKnownSecret.get(hash)
-    if (successor !== undefined && clusterTokens.byName(name)?.hash === hash)
-      replacementMinterNames.set(name, successor.name)
+    const backupTokenWithSameSecret = backupTokensWithKnownSecret.get(hash)
+    if (backupTokenWithSameSecret !== undefined && clusterTokens.byName(name)?.hash === hash)
+      replacementMinterNames.set(name, backupTokenWithSameSecret.name)
   })
   const mergedTokens = new TokenTable([])
   // The restore removes all tokens that logins created, so their users must log in again. A login may only
@@ -113,14 +113,15 @@ function* assignIdentities(
   tokens: TokenTable,
   revision: number,
 ): Generator<void, readonly Token[]> {
-  const keptIdentities = new Map<string, string>()
+  const existingIdentityByName = new Map<string, string>()
   const minterByTokenName = new Map<string, string>()
   yield* visitInSteps(restored, ({ name, hash, mintedBy }) => {
     const tokenWithSameSecret = tokens.get(hash)
-    if (tokenWithSameSecret?.name === name) keptIdentities.set(name, identityOf(tokenWithSameSecret))
+    if (tokenWithSameSecret?.name === name) existingIdentityByName.set(name, identityOf(tokenWithSameSecret))
     if (mintedBy !== undefined) minterByTokenName.set(name, mintedBy)
   })
-  const identityForName = (name: string): string => keptIdentities.get(name) ?? newIdentity(name, revision)
+  const identityForName = (name: string): string =>
+    existingIdentityByName.get(name) ?? newIdentity(name, revision)
   const rootMinterByName = new Map<string, string>()
   const rootMinterOf = (name: string): string => {
     // The chain is a set, so that the loop also ends if the minters form a cycle.

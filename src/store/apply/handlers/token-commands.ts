@@ -14,21 +14,21 @@ import type { Outcome } from '../../model/outcomes.ts'
 import { withExpiry, withSecrets } from '../../model/secrets.ts'
 import type { Principal, Token, TokenDefinition, TokenRow } from '../../model/tokens.ts'
 import {
+  limitUsageOf,
   type TokenChanges,
-  type TokenWeight,
+  type TokenLimitUsage,
   type TokenWithMergedRows,
-  weightOf,
 } from '../../tables/tokens.ts'
 import { refused } from '../commit.ts'
 import { rotateWithSeparateSecretRow } from '../legacy/rotation.ts'
-import { type AdminDecision, type AdminState, isAdmin } from './admin.ts'
+import { type AdminCommandState, type AdminDecision, isAdmin } from './admin.ts'
 import { refuseNewSecret, refuseNewSubject, refuseTokenGrowth } from './token-limits.ts'
 
 const tokenHashPattern = /^[\w-]{43}$/
 
-export function mintToken(minted: TokenDefinition, state: AdminState): AdminDecision {
+export function mintToken(tokenDefinition: TokenDefinition, state: AdminCommandState): AdminDecision {
   const { token, stores, tokens, limits, commandVersion } = state
-  const { name, hash, principal, ttl } = minted
+  const { name, hash, principal, ttl } = tokenDefinition
   const isAllowed = isAdmin(token) || (mayMint(token.principal) && isWithinMinter(principal, token.principal))
   if (!isAllowed) return exceedsMinterRefusal('grants', state)
   const minterExpiry = isAdmin(token) ? undefined : expiryOfSender(state)
@@ -39,7 +39,7 @@ export function mintToken(minted: TokenDefinition, state: AdminState): AdminDeci
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
   // Minted tokens refer to their minter by name. So the name of a former minter cannot be reused while its
   // minted tokens exist, because the new token would control them.
-  if (supports(commandVersion, 'identities') && tokens.hasMinted(name)) return refused('token-exists')
+  if (supports(commandVersion, 'identities') && tokens.hasMintedTokens(name)) return refused('token-exists')
   const newToken = withExpiry({ name, hash, principal, ...minterIdentityAndTeamOf(name, state) }, expires)
   const limitRefusal = refuseNewSecret(newToken, isAdmin(newToken) ? 'admin' : 'mint', state)
   if (limitRefusal !== undefined) return { outcome: limitRefusal }
@@ -59,7 +59,7 @@ export function mintToken(minted: TokenDefinition, state: AdminState): AdminDeci
  * keeps its identity from one login to the next, so the subject keeps its leases, sessions and idempotency
  * keys.
  */
-export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDecision {
+export function logIn(command: CommandOf<'logIn'>, state: AdminCommandState): AdminDecision {
   const { name, hash, grants, ttl, forget, share } = command
   const { token: minter, tokens, limits, time } = state
   if (!mayMintLoginTokens(minter)) return refused('access-denied')
@@ -71,7 +71,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
   const isLoginTokenOfSameMinter = existingToken?.login === true && existingToken.mintedBy === minter.name
   if (
     (tokens.hasName(name) && !isLoginTokenOfSameMinter) ||
-    tokens.hasMinted(name) ||
+    tokens.hasMintedTokens(name) ||
     tokens.get(hash) !== undefined
   )
     return refused('token-exists')
@@ -120,7 +120,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
  */
 export function* expireLogins(
   { names, forget }: CommandOf<'expireLogins'>,
-  state: AdminState,
+  state: AdminCommandState,
 ): Generator<void, AdminDecision> {
   const { token: minter, tokens } = state
   if (!mayMintLoginTokens(minter)) return refused('access-denied')
@@ -158,7 +158,7 @@ function placeholderSecretHash(seed: string): string {
 
 export function* revokeToken(
   { name }: CommandOf<'revokeToken'>,
-  state: AdminState,
+  state: AdminCommandState,
 ): Generator<void, AdminDecision> {
   if (!(yield* mayChangeToken(state, name))) return refused('access-denied')
   const { tokens } = state
@@ -176,7 +176,7 @@ export function* revokeToken(
 
 export function* rotateToken(
   command: CommandOf<'rotateToken'>,
-  state: AdminState,
+  state: AdminCommandState,
 ): Generator<void, AdminDecision> {
   const { name, hash, overlap, ttl } = command
   if (!(yield* mayChangeToken(state, name))) return refused('access-denied')
@@ -203,7 +203,7 @@ export function* rotateToken(
 
 export function* updateToken(
   command: CommandOf<'updateToken'>,
-  state: AdminState,
+  state: AdminCommandState,
 ): Generator<void, AdminDecision> {
   if (!(yield* mayChangeToken(state, command.name))) return refused('access-denied')
   return yield* changeToken(command, state, (token) => {
@@ -220,7 +220,7 @@ type TokenUpdate = { readonly name: string; readonly principal?: Principal; read
  */
 function* changeToken(
   update: TokenUpdate,
-  state: AdminState,
+  state: AdminCommandState,
   finishUpdate: (token: TokenRow) => { readonly token: TokenRow; readonly outcome: Outcome },
 ): Generator<void, AdminDecision> {
   const { tokens, limits, time } = state
@@ -241,7 +241,7 @@ function* changeToken(
   if (outcome.type === 'refused') return { outcome }
 
   const changes: TokenChanges = new Map()
-  const growth = { secrets: 0, grantBytes: 0 }
+  const tokenTableGrowth = { secrets: 0, grantBytes: 0 }
   function* replaceToken({ rows }: TokenWithMergedRows, newRow: TokenRow): Generator<void, void> {
     for (const row of rows) {
       changes.set(row, newRow)
@@ -251,8 +251,8 @@ function* changeToken(
     // Tokens that shrink are ignored, so that the sum never decreases. The loop below stops once the sum is
     // too large, and members may visit the minted tokens in different orders. With a sum that only grows,
     // they all reach the same outcome.
-    growth.secrets += Math.max(0, secrets)
-    growth.grantBytes += Math.max(0, grantBytes)
+    tokenTableGrowth.secrets += Math.max(0, secrets)
+    tokenTableGrowth.grantBytes += Math.max(0, grantBytes)
   }
   yield* replaceToken(existingToken, token)
   // The loop visits each minter only once, because the map is keyed by name. So it ends even if a restored
@@ -265,15 +265,20 @@ function* changeToken(
       // Restricting a minted token can make its row larger, because one wide grant may turn into many narrow
       // grants. Once the growth is twice the limit, the command is certain to be refused, so the loop stops
       // early.
-      if (growth.grantBytes > 2 * limits.teamGrantBytes) break
+      if (tokenTableGrowth.grantBytes > 2 * limits.teamGrantBytes) break
       const mintedToken = minters.has(name) ? undefined : yield* tokens.mergeRows(name, limits.tokenSecrets)
       if (mintedToken === undefined) continue
       const narrowedToken = narrowToken(mintedToken.token)
-      if (tokens.hasMinted(name)) minters.set(name, narrowedToken)
+      if (tokens.hasMintedTokens(name)) minters.set(name, narrowedToken)
       if (narrowedToken !== mintedToken.token) yield* replaceToken(mintedToken, narrowedToken)
     }
   }
-  const limitRefusal = refuseTokenGrowth(token, growth, isAdmin(state.token) ? 'admin' : 'rotation', state)
+  const limitRefusal = refuseTokenGrowth(
+    token,
+    tokenTableGrowth,
+    isAdmin(state.token) ? 'admin' : 'rotation',
+    state,
+  )
   return limitRefusal === undefined
     ? decisionWithTokenChanges(changes, outcome, state)
     : { outcome: limitRefusal }
@@ -282,7 +287,7 @@ function* changeToken(
 function refuseUpdate(
   { principal, ttl }: TokenUpdate,
   { before, after }: { readonly before: TokenRow; readonly after: TokenRow },
-  state: AdminState,
+  state: AdminCommandState,
 ): AdminDecision | undefined {
   const { token: sender, tokens } = state
   if (before.login === true) return refused('invalid-request')
@@ -330,9 +335,9 @@ export function createMinterRestrictor(minter: TokenRow): (token: TokenRow) => T
   }
 }
 
-function tokenTableGrowthOf(newRow: TokenRow, rows: readonly TokenRow[]): TokenWeight {
-  let { secrets, grantBytes } = weightOf(newRow)
-  for (const weight of rows.map(weightOf)) {
+function tokenTableGrowthOf(newRow: TokenRow, rows: readonly TokenRow[]): TokenLimitUsage {
+  let { secrets, grantBytes } = limitUsageOf(newRow)
+  for (const weight of rows.map(limitUsageOf)) {
     secrets -= weight.secrets
     grantBytes -= weight.grantBytes
   }
@@ -342,7 +347,7 @@ function tokenTableGrowthOf(newRow: TokenRow, rows: readonly TokenRow[]): TokenW
 function decisionWithTokenChanges(
   changes: TokenChanges,
   outcome: Outcome,
-  { tokens }: AdminState,
+  { tokens }: AdminCommandState,
 ): AdminDecision {
   return { outcome, execute: () => tokens.stageChanges(changes), endedAccess: { tokens: changes.keys() } }
 }
@@ -351,7 +356,7 @@ function decisionWithTokenChanges(
  * Whether the sender may change the token with this name. An admin may change every token. A service token
  * may change the tokens that it has minted, directly or indirectly.
  */
-function* mayChangeToken({ token, tokens }: AdminState, name: string): Generator<void, boolean> {
+function* mayChangeToken({ token, tokens }: AdminCommandState, name: string): Generator<void, boolean> {
   if (isAdmin(token)) return true
   const existingToken = tokens.byName(name)
   return (
@@ -366,14 +371,14 @@ function* mayChangeToken({ token, tokens }: AdminState, name: string): Generator
  * includes `field` only from the feature `tokenSecrets` on. Outcomes are stored in replicated rows, and older
  * members store this refusal without a field.
  */
-function exceedsMinterRefusal(field: 'grants' | 'ttl', { commandVersion }: AdminState): AdminDecision {
+function exceedsMinterRefusal(field: 'grants' | 'ttl', { commandVersion }: AdminCommandState): AdminDecision {
   return refused('access-denied', supports(commandVersion, 'tokenSecrets') ? { field } : {})
 }
 
 /** Returns the minter, identity and team of a new token. */
 function minterIdentityAndTeamOf(
   name: string,
-  { token, commandVersion, revision }: AdminState,
+  { token, commandVersion, revision }: AdminCommandState,
 ): Pick<Token, 'mintedBy' | 'identity' | 'team'> {
   const hasIdentity = supports(commandVersion, 'identities')
   return {
@@ -387,11 +392,11 @@ function minterIdentityAndTeamOf(
  * Returns the expiry of the sender's token, which may be later than the expiry of the secret that the sender
  * used.
  */
-function expiryOfSender({ token, tokens }: AdminState): number | undefined {
+function expiryOfSender({ token, tokens }: AdminCommandState): number | undefined {
   return (tokens.byName(token.name) ?? token).expires
 }
 
-function expiryAfter(ttl: Ttl | undefined, { time }: AdminState): number | undefined {
+function expiryAfter(ttl: Ttl | undefined, { time }: AdminCommandState): number | undefined {
   return typeof ttl === 'number' ? Math.min(time + ttl, maxExpiryTime) : undefined
 }
 

@@ -5,9 +5,9 @@ import { supports } from '../../model/features.ts'
 import { teamOf } from '../../model/identity.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import type { Token } from '../../model/tokens.ts'
-import { overloaded } from '../../tables/shares.ts'
+import { overloadedRefusal } from '../../tables/shares.ts'
 import { grantBytesOf } from '../../tables/tokens.ts'
-import type { AdminState } from './admin.ts'
+import type { AdminCommandState } from './admin.ts'
 
 /**
  * The percentage by which a new secret may exceed the limits of the token table, depending on why the secret
@@ -20,11 +20,11 @@ const limitMarginPercent = { mint: 0, rotation: 5, admin: 10 } as const
 export function refuseNewSecret(
   token: Token,
   purpose: keyof typeof limitMarginPercent,
-  state: AdminState,
+  state: AdminCommandState,
 ): Outcome | undefined {
   const { tokens, limits, commandVersion } = state
   if (!supports(commandVersion, 'identities'))
-    return tokens.size >= limits.tokens ? overloaded('tokens', limits.tokens) : undefined
+    return tokens.size >= limits.tokens ? overloadedRefusal('tokens', limits.tokens) : undefined
   return refuseTokenGrowth(token, { secrets: 1, grantBytes: grantBytesOf(token.principal) }, purpose, state)
 }
 
@@ -36,7 +36,7 @@ export function refuseTokenGrowth(
   token: Token,
   growth: { readonly secrets: number; readonly grantBytes: number },
   purpose: keyof typeof limitMarginPercent,
-  { tokens, limits }: AdminState,
+  { tokens, limits }: AdminCommandState,
 ): Outcome | undefined {
   const limitWithMargin = (limit: number): number =>
     limit + Math.ceil((limit * limitMarginPercent[purpose]) / 100)
@@ -51,7 +51,7 @@ export function refuseTokenGrowth(
     secretLimits,
   )
   if (scopeOverSecretLimit !== undefined)
-    return overloaded(
+    return overloadedRefusal(
       scopeOverSecretLimit === 'team' ? 'tokens of a team' : 'tokens',
       secretLimits[scopeOverSecretLimit],
     )
@@ -66,7 +66,7 @@ export function refuseTokenGrowth(
   )
   return (
     scopeOverByteLimit &&
-    overloaded(`bytes of grants of a ${scopeOverByteLimit}`, grantByteLimits[scopeOverByteLimit])
+    overloadedRefusal(`bytes of grants of a ${scopeOverByteLimit}`, grantByteLimits[scopeOverByteLimit])
   )
 }
 
@@ -75,7 +75,7 @@ export function refuseTokenGrowth(
  * identities). The code is `quota-exceeded` instead of `overloaded`. Clients retry after `overloaded`, and
  * each futile attempt would add an entry to the log.
  */
-export function refuseNewSubject(token: Token, { tokens, limits }: AdminState): Outcome | undefined {
+export function refuseNewSubject(token: Token, { tokens, limits }: AdminCommandState): Outcome | undefined {
   const loginLimits = { team: limits.ruleLogins, cluster: limits.clusterLogins }
   const exceededScope = tokens.loginsByTeam.exceededLimit(teamOf(token), 1, loginLimits)
   const field = exceededScope === 'team' ? 'logins of a rule' : 'logins of a cluster'

@@ -53,7 +53,8 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
     const result =
       operation.type === 'deletePrefix' ? yield* view.deletePrefix(operation) : view.runOperation(operation)
     if (result.type === 'refused') return { outcome: { ...result, index } }
-    if (operations[operation.type].takesRevision || 'revision' in result) revision = state.revision + 1
+    if (operations[operation.type].alwaysIncreasesRevision || 'revision' in result)
+      revision = state.revision + 1
     results.push(result)
     yield
   }
@@ -112,7 +113,10 @@ function recordAfterExpiryChange(
   // The touch gets a new revision, so watchers will need its value after the old record is gone. Spreading
   // `record` calls its `value` getter, and so loads the value now. The transaction's limit on read bytes
   // bounds the memory of such values.
-  return { ...record, keepsValue: earlierWrite === undefined || earlierWrite.keepsValue === true }
+  return {
+    ...record,
+    keepsPreviousValue: earlierWrite === undefined || earlierWrite.keepsPreviousValue === true,
+  }
 }
 
 /** A record that an operation has written, and its state before the transaction. */
@@ -129,7 +133,7 @@ class TransactionView {
    * The pending changes that set or touch a record. A prefix delete searches only these instead of all
    * pending changes, which may include 100,000 deletes.
    */
-  readonly #pendingWrites = new Set<PendingRecord>()
+  readonly #pendingSetsAndTouches = new Set<PendingRecord>()
   #returnedBytes = 0
 
   constructor(token: string, context: HandlerContext) {
@@ -202,11 +206,13 @@ class TransactionView {
   #stageRecord(location: LocatedKey, record: NewRecord | undefined): void {
     const before = this.#context.fetchedRows.records.get(location.name)
     const earlierChange = this.#pendingByRowName.get(location.name)
-    const after = record?.keepsValue ? recordAfterExpiryChange(record, before, earlierChange?.after) : record
+    const after = record?.keepsPreviousValue
+      ? recordAfterExpiryChange(record, before, earlierChange?.after)
+      : record
     const pendingRecord = earlierChange ?? { store: location.store, location, before, after }
     pendingRecord.after = after
     this.#pendingByRowName.set(location.name, pendingRecord)
-    if (after !== undefined) this.#pendingWrites.add(pendingRecord)
+    if (after !== undefined) this.#pendingSetsAndTouches.add(pendingRecord)
   }
 
   *deletePrefix(
@@ -228,7 +234,7 @@ class TransactionView {
       this.#stageRecord({ ...location, store }, undefined)
       deletedKeyCount += 1
     }
-    for (const pendingRecord of this.#pendingWrites) {
+    for (const pendingRecord of this.#pendingSetsAndTouches) {
       if (pendingRecord.after === undefined || !pendingRecord.location.name.startsWith(prefixLocation.name))
         continue
       pendingRecord.after = undefined

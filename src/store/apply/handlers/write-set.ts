@@ -67,7 +67,7 @@ export function* decideWriteSet(
     step,
     fetchedRows,
     token,
-    keyLocations: step.writeSetLocations ?? fetchedRows.namedLocations,
+    keyLocations: step.writeSetLocations ?? fetchedRows.explicitKeyLocations,
   }
   const keptLeases: LeaseIdByRowName | undefined = state.leases.totalUsage.keys === 0 ? undefined : new Map()
   const conflict = yield* findConflict(command, context, keptLeases)
@@ -85,15 +85,15 @@ function* findConflict(
   { token: { principal }, state: readContext, fetchedRows, keyLocations }: WriteSetContext,
   keptLeases: LeaseIdByRowName | undefined,
 ): Generator<void, Outcome | undefined> {
-  const listings = fetchedRows.ranges.values()
+  const listedRanges = fetchedRows.ranges.values()
   let rowIndex = 0
   for (const expectation of command.expected) {
     if (expectation.type === 'listing') {
-      const digest = yield* listingDigestOf(listings.next().value, namespaceOf(principal, command.store))
+      const digest = yield* listingDigestOf(listedRanges.next().value, namespaceOf(principal, command.store))
       if (!sameBytes(digest, expectation.digest)) return { type: 'conflict' }
       continue
     }
-    const { name } = rowAt(keyLocations, rowIndex++)
+    const { name } = locationAt(keyLocations, rowIndex++)
     const currentRecord = undefinedIfExpired(fetchedRecordByRowName(fetchedRows, name), readContext)
     if (!isMet(expectation, currentRecord)) return { type: 'conflict', key: Buffer.from(expectation.key) }
     const lease = keptLeases && expectation.type !== 'exists' ? readContext.leases.leaseOf(name) : undefined
@@ -125,7 +125,7 @@ function* decideWrites(
     const stepMutations: Mutation[] = []
     const mutationsByRowName = new Map<string, Mutation>()
     for (const write of step) {
-      const location = rowAt(keyLocations, rowIndex++)
+      const location = locationAt(keyLocations, rowIndex++)
       if (mutationsByRowName.has(location.name)) return refused('invalid-request')
       const previousWrite = lastWriteByRowName?.get(location.name)
       const before =
@@ -174,7 +174,7 @@ function* decideWrites(
     : { outcome, revision: readContext.revision + 1, changesPerRevision }
 }
 
-function rowAt(keyLocations: readonly RowLocation[], at: number): RowLocation {
+function locationAt(keyLocations: readonly RowLocation[], at: number): RowLocation {
   return keyLocations[at] ?? assert.fail('Every key of a write set must have a location')
 }
 

@@ -4,7 +4,7 @@ import { maxExpiryTime } from '../../model/bounds.ts'
 import type { CommandOf } from '../../model/commands.ts'
 import { supports } from '../../model/features.ts'
 import type { TokenRow } from '../../model/tokens.ts'
-import { type AdminDecision, type AdminState, isAdmin } from '../handlers/admin.ts'
+import { type AdminCommandState, type AdminDecision, isAdmin } from '../handlers/admin.ts'
 import { refuseNewSecret } from '../handlers/token-limits.ts'
 
 /**
@@ -14,7 +14,7 @@ import { refuseNewSecret } from '../handlers/token-limits.ts'
 export function rotateWithSeparateSecretRow(
   existingToken: TokenRow,
   { hash, overlap }: CommandOf<'rotateToken'>,
-  state: AdminState,
+  state: AdminCommandState,
 ): AdminDecision {
   const { token, tokens, time, commandVersion } = state
   // A rotation without an overlap keeps no old secret, and so adds no row. From the feature `identities` on,

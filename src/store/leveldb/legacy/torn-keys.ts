@@ -13,10 +13,10 @@ import { sortedRuns, userKey } from '../level-records.ts'
 export async function keysSplitAcrossTables(directory: string): Promise<Buffer[]> {
   const { tables } = await loadManifest(realDisk, directory)
   return sortedRuns(tables).flatMap((run) =>
-    run.flatMap(({ largest }, at) => {
+    run.flatMap(({ largestKey }, at) => {
       const nextTable = run[at + 1]
-      return nextTable !== undefined && userKey(nextTable.smallest).equals(userKey(largest))
-        ? [userKey(largest)]
+      return nextTable !== undefined && userKey(nextTable.smallestKey).equals(userKey(largestKey))
+        ? [userKey(largestKey)]
         : []
     }),
   )

@@ -422,7 +422,7 @@ it("a backup and restore keeps a rotated token's old secret, but drops the token
   const present = new TokenTable([
     { name: 'bob', hash: 'b', principal: minter(''), login: true, mintedBy: 'web' },
   ])
-  present.replaceBy(
+  present.replaceContentWith(
     runToCompletion(mergeTokens(backedUp, present, { commandVersion: 9, limits: formatLimits, revision: 5 })),
   )
   expect([present.byName('web')?.secrets?.[0]?.hash, present.byName('bob')]).toEqual([
@@ -456,7 +456,9 @@ it("a restore that narrows a token's permissions revokes the child tokens that n
     row('later', 'a/', { mintedBy: 'web', expires: 101 }),
   ])
   const options = { commandVersion: 9, limits: formatLimits, revision: 5 }
-  present.replaceBy(runToCompletion(mergeTokens([row('web', 'a/', { expires: 100 })], present, options)))
+  present.replaceContentWith(
+    runToCompletion(mergeTokens([row('web', 'a/', { expires: 100 })], present, options)),
+  )
   expect(present.list().map(({ name }) => name)).toEqual(['web', 'within'])
   const removed = [...present.takeDirtyRows()].filter(({ value }) => value === undefined)
   expect(removed.map(({ key }) => Buffer.from(key).toString('utf8', 1))).toEqual(

@@ -16,19 +16,19 @@ export const commands: readonly Mutant[] = [
     edits: [
       {
         file: 'store/tables/node-deduplication.ts',
-        find: '  #requireOrigin(peer: string): Origin {\n',
+        find: '  #requireOrigin(peer: string): OriginNode {\n',
         replace: `  forget(): void {
     for (const origin of this.#origins.values())
-      for (const segment of origin.segments.values()) this.#dropSegment(origin, segment)
+      for (const segment of origin.outcomeSegments.values()) this.#dropSegment(origin, segment)
   }
 
-  #requireOrigin(peer: string): Origin {
+  #requireOrigin(peer: string): OriginNode {
 `,
       },
       {
         file: 'store/apply/apply.ts',
         find: '        this.#logTime = Math.max(',
-        replace: `        if (step.entry.term !== this.#lastAppliedTerm) this.origins.forget()
+        replace: `        if (step.entry.term !== this.#lastAppliedTerm) this.originNodes.forget()
         this.#logTime = Math.max(`,
       },
     ],
@@ -219,7 +219,7 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'forgets the keys of a lease when it restarts',
     'store/tables/leases.ts',
-    'this.#attach(name, { lease, revision, size })',
+    'this.#attach(name, { lease, revision, valueBytes })',
     '',
     withFaults(['clean restart'], { leases: true, clients: 1 }),
   ),

@@ -14,8 +14,8 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'syncs again after a sync that failed',
     'store/wal/wal-writer.ts',
-    'await this.#file.write(this.#end, bytes)',
-    'await this.#file.write(this.#end, bytes).catch(() => this.#file.sync())',
+    'await this.#file.write(this.#appendOffset, bytes)',
+    'await this.#file.write(this.#appendOffset, bytes).catch(() => this.#file.sync())',
     withFaults(['failed sync', 'power loss']),
   ),
   mutantOf(
@@ -84,9 +84,9 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'writes the applied index in a batch of its own',
     'store/engine/writer.ts',
-    'await writeBatch(database, rows.concat(localRows, meta, slotRow), this.#clock)',
+    'await writeBatch(database, rows.concat(localRows, metaRow, batchNumberRow), this.#clock)',
     `await writeBatch(database, rows, this.#clock)
-      await writeBatch(database, [...localRows, meta, slotRow], this.#clock)`,
+      await writeBatch(database, [...localRows, metaRow, batchNumberRow], this.#clock)`,
   ),
   mutantOf(
     'writes the state unsynced',
@@ -183,8 +183,8 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'answers a past read from the last change instead of the first',
     'store/history/key-changes.ts',
-    'const change = await firstChange(view, key, revision)',
-    'const change = await lastChange(view, key, revision)',
+    'const change = await firstChangeAfter(view, key, revision)',
+    'const change = await lastChangeAfter(view, key, revision)',
     withFaults([], { past: true }),
   ),
   mutantOf(
