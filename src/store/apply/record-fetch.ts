@@ -207,7 +207,10 @@ export class RecordFetch {
     this.#timeSlice = new TimeSlice(source.clock)
   }
 
-  /** Reads the metadata of these records into `records`. A value becomes readable only after `allowReadingValue`. */
+  /**
+   * Reads the metadata of these records into `records`. A value becomes readable only after
+   * `allowReadingValue`.
+   */
   async readMetadata(locations: Iterable<RowLocation>): Promise<void> {
     const { overlay, readContext } = this.#source
     // Only metadata is wanted, but a row in LevelDB may include a large value, because the first release had

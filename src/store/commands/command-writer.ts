@@ -91,8 +91,8 @@ function isUint32(item: unknown): item is number {
 
 /**
  * Returns the size in bytes of a MessagePack type byte followed by a length or number. A value below
- * `limitWithinTypeByte` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length takes at
- * least 16 bits.
+ * `limitWithinTypeByte` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length
+ * takes at least 16 bits.
  */
 function typeAndLengthSize(length: number, limitWithinTypeByte: number, has8BitFormat: boolean): number {
   if (length < limitWithinTypeByte) return 1

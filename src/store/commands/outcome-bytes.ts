@@ -24,8 +24,8 @@ type OutcomeOrResult = Outcome | ResultKeptForRetries
 type RefusedOutcome = Extract<Outcome, { type: 'refused' }>
 
 /**
- * Describes how one type of outcome is encoded. `bodyFieldName` is the name of the outcome's byte field, if that
- * field is stored as the body.
+ * Describes how one type of outcome is encoded. `bodyFieldName` is the name of the outcome's byte field, if
+ * that field is stored as the body.
  */
 type OutcomeLayout = ResultLayout & { readonly bodyFieldName?: string }
 

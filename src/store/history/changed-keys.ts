@@ -37,9 +37,9 @@ import { nextIndexReadSize, readExistingOrChangedKeys, readKeysWithIndexedChange
 type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly last: FoundChange | undefined }
 
 /**
- * Records who changed one key, for a query that filters by a token. `firstMatchingChange` is that token's first change, and
- * `changedByOthers` tells whether another token changed the key afterwards. The changes up to
- * `throughRevision` have been examined.
+ * Records who changed one key, for a query that filters by a token. `firstMatchingChange` is that token's
+ * first change, and `changedByOthers` tells whether another token changed the key afterwards. The changes up
+ * to `throughRevision` have been examined.
  */
 type KeyAuthorship = {
   firstMatchingChange: FoundChange | undefined
@@ -184,8 +184,9 @@ class ChangedKeysReader {
   }
 
   /**
-   * Applies the query's filters to a key. In the result, `firstMatchingChange` is the earliest change that matches the
-   * query, or undefined if the key does not match. The caller returns the value from before that change.
+   * Applies the query's filters to a key. In the result, `firstMatchingChange` is the earliest change that
+   * matches the query, or undefined if the key does not match. The caller returns the value from before that
+   * change.
    */
   async #applyFilters(
     view: HistoryView,

@@ -141,8 +141,8 @@ export class Histories {
   #reusableChunk: OpenChunk | undefined
   readonly #slabs = new SlabAllocator()
   /**
-   * Two statistics for each store: the bytes added to its history since `takeGrowthInTrimCommands`, and the bytes that the
-   * last trim command of full size freed. No replicated row depends on them.
+   * Two statistics for each store: the bytes added to its history since `takeGrowthInTrimCommands`, and the
+   * bytes that the last trim command of full size freed. No replicated row depends on them.
    */
   readonly #recentGrowthBytesByStore = new Map<number, number>()
   readonly #lastTrimBytesByStore = new Map<number, number>()

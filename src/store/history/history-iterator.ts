@@ -1,8 +1,8 @@
 // Iterates over the records of a store as they were at a past revision. It has the interface of a LevelDB
 // iterator, so listings of the past need no separate code.
 //
-// The past never changes. So the iterator needs no checkpoint, and takes LevelDB's read lock only for one
-// short read at a time.
+// The past never changes. So the iterator needs no checkpoint, and holds Trivet's own read lock
+// (`engine/read-write-lock.ts`) only for one short read at a time.
 
 import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'

@@ -1,4 +1,5 @@
-// Reads the history of one store from LevelDB. A view is valid for one short read under LevelDB's read lock.
+// Reads the history of one store from LevelDB. A view is valid for one short read under Trivet's own
+// read lock (`engine/read-write-lock.ts`).
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
@@ -61,8 +62,8 @@ export const maxReadCostPerPage = 64
 const bytesPerRead = 256 * 1024
 const chunksPerRead = 64
 /**
- * A reader should release LevelDB's read lock after this many seeks, or this many cached changes, because
- * writes wait for that lock (`isOverBudget`).
+ * A reader should release Trivet's own read lock (`ReadWriteLock`) after this many seeks, or this many cached
+ * changes, because writes wait for that lock (`isOverBudget`).
  */
 const maxSeeks = 512
 const maxCachedChanges = 4096

@@ -38,9 +38,9 @@ export type TimelineEvent = HistoryPosition & {
 }
 
 /**
- * An event that was read from a chunk (a row of the timeline). `offsetInChunk` is the event's position in the chunk.
- * It is undefined if the chunk has only the key and the revision, and the details of the change are in a
- * separate row.
+ * An event that was read from a chunk (a row of the timeline). `offsetInChunk` is the event's position in the
+ * chunk. It is undefined if the chunk has only the key and the revision, and the details of the change are in
+ * a separate row.
  */
 export type StoredEvent = TimelineEvent & { readonly offsetInChunk: number | undefined }
 

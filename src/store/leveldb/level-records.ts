@@ -72,8 +72,8 @@ export function sequenceRangeOfLog(file: Buffer): SequenceRange {
 }
 
 /**
- * A table file that the MANIFEST lists. `smallestKey` and `largestKey` are LevelDB internal keys: the user key,
- * followed by an 8-byte tag.
+ * A table file that the MANIFEST lists. `smallestKey` and `largestKey` are LevelDB internal keys: the user
+ * key, followed by an 8-byte tag.
  */
 export type LiveTable = {
   /** The table's level. Tables of level 0 may overlap each other. Tables within any other level do not. */

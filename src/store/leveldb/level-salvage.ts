@@ -18,8 +18,8 @@ type SalvageSource = {
 }
 
 /**
- * A LevelDB table file, and the keys of its first and last row as latin1 strings. `lastRowName` is undefined if the
- * MANIFEST is lost.
+ * A LevelDB table file, and the keys of its first and last row as latin1 strings. `lastRowName` is undefined
+ * if the MANIFEST is lost.
  */
 type TableFile = {
   readonly file: string

@@ -3,8 +3,8 @@
 //
 // A key lock must be harmless in a cluster with older members, so it has no command type of its own. The
 // request travels as a transaction without operations, under a token that no client can have. An older leader
-// logs that transaction, and every member refuses it. A leader that knows key locks logs `noOpForAcceptedKeyLock`
-// instead.
+// logs that transaction, and every member refuses it. A leader that knows key locks logs
+// `noOpForAcceptedKeyLock` instead.
 
 import type { Command } from './commands.ts'
 import type { EvaluateCommand } from './scripts.ts'

@@ -47,8 +47,8 @@ type PageQuery = ListQuery &
     /** The range tombstones of the same state as the rows. */
     readonly tombstones: readonly Tombstone[]
     /**
-     * Returns the parts of a range that may contain visible rows (`TombstoneTable.subrangesToRead`). Default: the
-     * whole range.
+     * Returns the parts of a range that may contain visible rows (`TombstoneTable.subrangesToRead`). Default:
+     * the whole range.
      */
     readonly subrangesToRead?: (range: RecordRange) => readonly RecordRange[]
     readonly maxSeeks?: number

@@ -48,8 +48,9 @@ type RecordVisibility = {
 }
 
 /**
- * While a listing holds LevelDB's read lock, it skips at most this many rows that a range delete has hidden,
- * because the lock blocks writes. A listing that must skip more continues in a checkpoint.
+ * While a listing holds Trivet's own read lock (`ReadWriteLock`), it skips at most this many rows that a
+ * range delete has hidden, because the lock blocks writes. A listing that must skip more continues in a
+ * checkpoint.
  */
 const maxDeletedRowsToSkip = 2000
 

@@ -72,7 +72,11 @@ async function readTables(rows: Rows): Promise<BackupTables> {
     const { store: storeNumber, key } = splitRowName(name)
     const store = stores.get(storeNumber)
     if (store !== undefined)
-      stores.set(storeNumber, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - valueBytes })
+      stores.set(storeNumber, {
+        ...store,
+        keys: store.keys - 1,
+        bytes: store.bytes - key.length - valueBytes,
+      })
   }
   const meta = await readMeta(rows)
   return { stores: [...stores.values()], meta, tombstones: await readTombstones(rows, meta) }

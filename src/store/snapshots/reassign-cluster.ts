@@ -44,8 +44,8 @@ export async function reassignCluster(
   const meta = await readMeta(level).catch(rejectAsReadFailure)
   if (meta.clusterId === clusterId) return
   const nextBatch = { number: lastWriteBatch.number + 1, lastApplied: lastWriteBatch.lastApplied }
-  // The single-version marker (see `singleVersionMarkerKey`) is valid only if it has the number of the last write
-  // batch. This function writes a new batch, so it renews a valid marker. An outdated marker must stay
+  // The single-version marker (see `singleVersionMarkerKey`) is valid only if it has the number of the last
+  // write batch. This function writes a new batch, so it renews a valid marker. An outdated marker must stay
   // outdated: it tells the next start that an earlier version of Trivet has written to this database.
   const singleVersionRows = (await hasSingleVersionMarker(level, lastWriteBatch).catch(rejectAsReadFailure))
     ? [singleVersionMarkerRow(nextBatch)]

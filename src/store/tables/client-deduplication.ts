@@ -79,7 +79,11 @@ export class ClientOutcomeTable {
       : undefined
   }
 
-  /** Keeps the outcome of a new write. For an idempotency key, returns the row that the caller must write. */
+  /**
+   * Keeps the outcome of a new write for its retries. For an idempotency key, returns the row that the caller
+   * must write. With an idempotency key, a refusal other than HTTP 409 or 412 is not kept, and no row is
+   * returned (`isOutcomeKept`).
+   */
   remember({ client, requestId, idempotencyRow }: RetryableWrite, outcome: Outcome): Row | undefined {
     if (requestId.type === 'session') {
       this.#sessions.remember(requestId, outcome)

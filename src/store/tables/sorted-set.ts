@@ -69,8 +69,8 @@ export class SortedSet<Item> {
   }
 
   /**
-   * Iterates in order, starting at the first item for which `isAtOrAfterStart` is true. `isAtOrAfterStart` must be true for
-   * all later items too. Do not change the set meanwhile.
+   * Iterates in order, starting at the first item for which `isAtOrAfterStart` is true. `isAtOrAfterStart`
+   * must be true for all later items too. Do not change the set meanwhile.
    */
   *from(isAtOrAfterStart: (item: Item) => boolean): Generator<Item, void> {
     let { runIndex, run, indexInRun } = this.#seek(isAtOrAfterStart)
@@ -89,7 +89,8 @@ export class SortedSet<Item> {
   }
 
   /**
-   * Returns the position of the first item for which `isAtOrAfterStart` is true, or else the end of the last run.
+   * Returns the position of the first item for which `isAtOrAfterStart` is true, or else the end of the last
+   * run.
    */
   #seek(isAtOrAfterStart: (item: Item) => boolean): SetPosition<Item> {
     const runs = this.#runs

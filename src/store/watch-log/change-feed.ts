@@ -5,8 +5,8 @@ import { eventOf, type RecordChange } from '../rows/record-change.ts'
 import type { WatchLog } from './watch-log.ts'
 
 /**
- * A subscriber to the feed. Its optional `onRecordChange` callback receives each raw change before any subscriber
- * receives the event for that change.
+ * A subscriber to the feed. Its optional `onRecordChange` callback receives each raw change before any
+ * subscriber receives the event for that change.
  */
 type Subscriber = ChangeListener & { readonly onRecordChange?: (change: RecordChange) => void }
 

@@ -49,9 +49,9 @@ export class WatchLogGoneError extends Error {
 const maxGroupBytes = 1024 * 1024
 
 /**
- * Tracks which past values the watch log can no longer provide. `lostThroughRevision` is the last revision whose replaced
- * value was unreadable. No current key needs that value, so nothing is repaired, and the watch log simply
- * begins after that revision.
+ * Tracks which past values the watch log can no longer provide. `lostThroughRevision` is the last revision
+ * whose replaced value was unreadable. No current key needs that value, so nothing is repaired, and the watch
+ * log simply begins after that revision.
  */
 export type WatchLogLoss = {
   lostThroughRevision: number

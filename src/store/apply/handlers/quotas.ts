@@ -24,8 +24,8 @@ const lockKeyMarker = '/.lock/'
 type Sender = { readonly state: ReadContext; readonly token: Token }
 
 /**
- * How much a command increases the lease usage of one logged-in identity (a subject). `shareOfLimits` is the fraction
- * of the limits that this subject may use.
+ * How much a command increases the lease usage of one logged-in identity (a subject). `shareOfLimits` is the
+ * fraction of the limits that this subject may use.
  */
 type LeaseGrowthOfSubject = {
   readonly subject: string

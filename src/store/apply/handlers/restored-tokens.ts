@@ -11,9 +11,9 @@ import { createMinterRestrictor } from './token-commands.ts'
 type RestoreContext = { readonly commandVersion: number; readonly limits: Limits; readonly revision: number }
 
 /**
- * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceContentWith`. If both
- * have a token with the same secret, the backup's token wins. If both use the same name, the cluster's token
- * is renamed instead of removed, so that no admin is locked out.
+ * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceContentWith`.
+ * If both have a token with the same secret, the backup's token wins. If both use the same name, the
+ * cluster's token is renamed instead of removed, so that no admin is locked out.
  *
  * The restored tokens get new identities from the restore's `revision`, so that no token inherits the leases
  * or sessions of another token with the same name.
