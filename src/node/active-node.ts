@@ -82,7 +82,7 @@ export class ActiveNode {
     this.supervisor = new StateSupervisor({
       ...parts,
       keysRead: () => parts.load.keysRead,
-      onState: (machine) => {
+      onServableStateChange: (machine) => {
         state.setMachine(machine)
         watchHub.setState(machine)
         // Tell the other members at once that this node has a state again. An operator may change the
@@ -115,7 +115,7 @@ export class ActiveNode {
     supervisor.start()
     replica.start()
     this.#addPeriodicTask(statusIntervalMs, () => {
-      load.rotate()
+      load.startNextInterval()
       this.diskMonitor.tick()
       router.sendStatusIfDue()
     })
@@ -164,7 +164,7 @@ export class ActiveNode {
 
   #warnOfConfigDifferences(): void {
     const { settings, members, storage, logger } = this.#options
-    const machine = storage.opened?.machine
+    const machine = storage.logAndState?.machine
     if (machine === undefined) return
     const differingSections = configDifferences(settings, members.currentMembers, machine.catalog)
     if (differingSections.length === 0) return
@@ -174,8 +174,8 @@ export class ActiveNode {
     )
   }
 
-  #addPeriodicTask(ms: number, run: () => void): void {
-    this.#periodicTasks.add(ms, this.#options.clock.monotonic(), run)
+  #addPeriodicTask(intervalMs: number, run: () => void): void {
+    this.#periodicTasks.add(intervalMs, this.#options.clock.monotonic(), run)
   }
 
   get #openLog(): LogAndState | LogOnly {
@@ -193,7 +193,7 @@ export class ActiveNode {
       ...this.#options,
       onApplied: (commands) => this.#options.audit.logAppliedCommands(commands, this.#lastIndexAtStart),
       wal,
-      machine: storage.opened?.machine,
+      machine: storage.logAndState?.machine,
       hardState,
       tickMs,
       onTick: () => {
@@ -202,7 +202,7 @@ export class ActiveNode {
       },
       needsEveryTick: () => members.needsEveryTick,
       upgradeRefusal: () => upgradeRefusal(this.#options.router.upgrade(this.replica)),
-      disks: {
+      peerDisks: {
         isSlow: (peer) => this.diskMonitor.isSlow(peer),
         isFaster: (peer) => this.diskMonitor.isFaster(peer),
       },
@@ -220,10 +220,10 @@ export class ActiveNode {
         this.#options.onConfiguration()
         void this.#expiryProposer.tick()
       },
-      rebuilding: storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId),
-      isFull: () => spaceMonitor.storageFullError(true) !== undefined,
+      rebuilding: storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId),
+      areDisksFull: () => spaceMonitor.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),
-      install: (base) => this.supervisor.install(base),
+      installSnapshot: (base) => this.supervisor.install(base),
       onNewLogAdmitted: () => void this.#onLogAdmitted(),
     })
   }
@@ -252,11 +252,13 @@ export class ActiveNode {
         'the last stop left unfinished appends in the log; the readable entries are durable now',
       )
     }
-    const { rebuilding } = storage
+    const { rebuildingMarker } = storage
     const ownMember = this.#openLog.wal.base.configuration.members.find(({ peer }) => peer === self)
     const isNewMember =
-      rebuilding?.why === emptyDirectoryReason && ownMember?.voter === false && ownMember.log === undefined
-    if (rebuilding?.hasEntries === true || rebuilding?.why === emptyDirectoryReason) {
+      rebuildingMarker?.why === emptyDirectoryReason &&
+      ownMember?.voter === false &&
+      ownMember.log === undefined
+    if (rebuildingMarker?.hasEntries === true || rebuildingMarker?.why === emptyDirectoryReason) {
       // Do not tell the operator that a leader will bring this node up to date if the node is the only voter.
       // Only a leader can accept a member's new log, and without this node's vote no leader can be elected.
       const isSoleVoter = this.#openLog.wal.recovered.configurations
@@ -264,14 +266,14 @@ export class ActiveNode {
         ?.configuration.members.every(({ peer, voter }) => !voter || peer === self)
       // The file `rebuilding` stays until the cluster has accepted this node's log. So the reason in that
       // file may come from an earlier start of the node.
-      const isFromEarlierStart = rebuilding.hasEntries === true && !restored
-      const rebuildReason = isFromEarlierStart
-        ? `This still holds from an earlier start: ${rebuilding.why}`
-        : rebuilding.why
+      const isReasonFromEarlierStart = rebuildingMarker.hasEntries === true && !restored
+      const rebuildReason = isReasonFromEarlierStart
+        ? `This still holds from an earlier start: ${rebuildingMarker.why}`
+        : rebuildingMarker.why
       if (!isNewMember) logger.warn(isSoleVoter ? rebuildReason : `${rebuildReason} ${learnerNotice}`)
-    } else if (rebuilding !== undefined) {
+    } else if (rebuildingMarker !== undefined) {
       logger.warn(
-        { event: logEvents.logLost, ...encodeRebuilding(rebuilding) },
+        { event: logEvents.logLost, ...encodeRebuilding(rebuildingMarker) },
         `The log was lost. ${learnerNotice}`,
       )
     }

@@ -45,14 +45,14 @@ export class Bootstrap {
       excludedNodeIds: settings.bootstrapWithout,
       version: announcedVersion(settings),
       bootstrapState: () => storage.bootstrapState,
-      membership: (joining) => members.membership(joining),
-      errors: settings.bootstrapErrors ?? [],
+      membershipForJoin: (joining) => members.membershipForJoin(joining),
+      bootstrapErrors: settings.bootstrapErrors ?? [],
       composeRecord: (ids, now, version) =>
         composeBootstrapRecord(settings, ids, { now, version, clusterId: deps.generateClusterId?.() }),
       clock,
       storeRecord: (bootstrapRecord) => this.#storeRecord(bootstrapRecord),
       join: (membership) => this.#join(membership),
-      begin: () => this.#stopOnFailure(storage.finishBootstrap()),
+      allowElections: () => this.#stopOnFailure(storage.finishBootstrap()),
       request: (peer, request) =>
         transport.request(peer, request, { signal: clock.timeout(requestTimeoutMs) }),
       findingForNewKey: (peer) =>

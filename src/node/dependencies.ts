@@ -15,7 +15,7 @@ export type NodeDependencies = Omit<StorageOptions, 'directory' | 'self' | 'onNo
    * After a restart of all nodes, the cluster time follows forward jumps of the machines' clocks for this
    * many milliseconds. See `ClusterTimeOptions`.
    */
-  readonly settling?: number | undefined
+  readonly clockSettlingMs?: number | undefined
   /** Returns the free bytes of the disk that holds the data directory. */
   readonly freeBytes: () => Promise<number>
   /** How often `freeBytes` is read, in milliseconds. By default that depends on the free space. */
@@ -25,7 +25,7 @@ export type NodeDependencies = Omit<StorageOptions, 'directory' | 'self' | 'onNo
   /**
    * How many bytes of the Raft log are kept for members that lag. The default is in `repair/compaction.ts`.
    */
-  readonly keepBytes?: number | undefined
+  readonly keptLogBytes?: number | undefined
   readonly logger: Logger
   /** Called once if the node cannot continue. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void

@@ -12,7 +12,7 @@ import { ClockMonitor } from './health/clock-monitor.ts'
 import type { DiskMonitor } from './health/disk-monitor.ts'
 import type { BootstrapRequest, BootstrapState } from './members/bootstrap-protocol.ts'
 import { describeUpgrade, upgradeStatus } from './members/upgrade.ts'
-import { maxDataPath } from './model/peer-messages.ts'
+import { maxDataPathLength } from './model/peer-messages.ts'
 import type { OwnDiagnosis } from './own-diagnosis.ts'
 import type { NodeParts } from './parts.ts'
 import type { StateSupervisor } from './repair/state-supervisor.ts'
@@ -76,7 +76,7 @@ export class MessageRouter {
     transport.setPeers(members.peers())
     await transport.start({
       message: (from, message, hello) => this.#handleMessage(from, message, hello),
-      progress: (from) => getActiveNode()?.replica.recordContact(from),
+      partialMessage: (from) => getActiveNode()?.replica.recordContact(from),
       connected: (peer) => this.#onConnected(peer),
       disconnected: (peer, why) => {
         const closedBy = why.byUs ? 'this node' : 'the peer or the network'
@@ -96,7 +96,7 @@ export class MessageRouter {
         this.#deps.diagnosis.refusedByPeer(peer, refusal)
       },
       serves: this.#deps.isReady,
-      claimed: (hello) => members.onClaimByOtherCluster(hello),
+      claimedByOtherCluster: (hello) => members.onClaimByOtherCluster(hello),
     })
   }
 
@@ -107,7 +107,7 @@ export class MessageRouter {
   updateHello(): void {
     const { own, storage, transport } = this.#deps
     const { incarnation = 0, identity: log } = storage.log?.wal.recovered ?? {}
-    transport.introduce({ clusterId: clusterOf(storage.bootstrapState), id: own.id, incarnation, log })
+    transport.setHello({ clusterId: clusterOf(storage.bootstrapState), id: own.id, incarnation, log })
   }
 
   /** The status message of this node; undefined until it has bootstrapped or joined a cluster. */
@@ -122,19 +122,19 @@ export class MessageRouter {
     // if Raft has accepted the new log already. The report keeps the leader from promoting the node to a
     // voter too early. If a voter crashed while the file still existed, it would be unable to vote after its
     // restart.
-    const rebuilding = storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId)
-    const machine = storage.opened?.machine
+    const rebuilding = storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId)
+    const machine = storage.logAndState?.machine
     const digest = machine?.periodicDigest
     const time = clusterView.clusterTime
     const leader = this.#deps.leader()
     const { redis } = this.#deps.settings
     const isSoleVoter = replica.raft.log.voters.every((voter) => voter === own.peer)
-    const memberAhead = isSoleVoter ? storage.rebuilding?.memberAhead : undefined
+    const memberAhead = isSoleVoter ? storage.rebuildingMarker?.memberAhead : undefined
     const dataDirectory = resolve(this.#deps.data)
     // Report the last entry that `trivet recover` could use. That is the end of the Raft log, or the last
     // applied entry if the original log was lost.
     const lastEntry =
-      storage.rebuilding === undefined || storage.rebuilding.hasEntries === true
+      storage.rebuildingMarker === undefined || storage.rebuildingMarker.hasEntries === true
         ? { index: replica.raft.log.lastIndex, term: replica.raft.log.lastTerm }
         : { index: machine?.lastApplied ?? 0, term: machine?.lastAppliedTerm ?? 0 }
     return {
@@ -162,7 +162,7 @@ export class MessageRouter {
       last: lastEntry,
       ...(memberAhead !== undefined && isName(memberAhead) && { witness: memberAhead }),
       ...(machine === undefined && { stateless: true }),
-      ...(dataDirectory.length <= maxDataPath && { data: dataDirectory }),
+      ...(dataDirectory.length <= maxDataPathLength && { data: dataDirectory }),
       load: load.loads,
       disk: diskMonitor.report,
       // Send the leader only if its name is known, because the schema of this field accepts a name but no
@@ -185,11 +185,11 @@ export class MessageRouter {
       storage.bootstrapState.type === 'bootstrapped' ? storage.bootstrapState.bootstrapRecord : undefined
     // Recognize a cluster that `trivet recover` has rebuilt: its bootstrap record has no stores. The command
     // version in such a record is not the version with which the cluster was first bootstrapped.
-    const isRecovered = bootstrapRecord?.stores.length === 0
+    const isRecoveredCluster = bootstrapRecord?.stores.length === 0
     return describeUpgrade({
       members: members.newestKnownMembers,
       versionInUse: replica.commandVersion,
-      bootstrapVersion: isRecovered ? undefined : bootstrapRecord?.commandVersion,
+      bootstrapVersion: isRecoveredCluster ? undefined : bootstrapRecord?.commandVersion,
       configurationIndex: members.committedConfigurationIndex,
       hasLeader: replica.raft.leader !== undefined,
       status: (peer) => (peer === self ? this.status : status(peer)),

@@ -66,9 +66,9 @@ export function gatherMetrics(
       connectedPeers: members.filter(({ peer }) => transport.isConnected(peer)).length,
     },
     snapshots: supervisor?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
-    openCheckpoints: storage.opened?.machine.copies.openCheckpoints ?? 0,
-    leases: storage.opened?.machine.catalog.leaseUsage,
-    expiringTokens: storage.opened?.machine.catalog
+    openCheckpoints: storage.logAndState?.machine.copies.openCheckpoints ?? 0,
+    leases: storage.logAndState?.machine.catalog.leaseUsage,
+    expiringTokens: storage.logAndState?.machine.catalog
       .expiringTokens(maxExpiringTokens)
       .map(({ name, expires }) => ({ name, leftMs: expires - time })),
     repairs: {

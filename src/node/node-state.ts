@@ -186,7 +186,7 @@ export class NodeState implements LocalState {
   ): Promise<Found> {
     try {
       const { leaderTime } = this.#leaderClock
-      if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
+      if (this.#hasExpiredLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
       let result: Found | undefined = await read(this.#requireMachine().reads)
       if (!itemsOf(result).some((item) => item !== undefined && isExpired(item, leaderTime))) return result
       // Drop the first result before reading again, because memory is reserved for the values of only one
@@ -240,7 +240,7 @@ export class NodeState implements LocalState {
    */
   async expireOverdueKeys(): Promise<void> {
     const { leaderTime } = this.#leaderClock
-    if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
+    if (this.#hasExpiredLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
     const machine = this.#requireMachine()
     if (machine.time >= leaderTime) return
     const { records } = await machine.garbage.findExpiredItems(leaderTime, 1)
@@ -248,7 +248,7 @@ export class NodeState implements LocalState {
   }
 
   async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(this.#leaderClock.leaderTime)
+    if (this.#hasExpiredLease) await this.#leaderClock.advanceLogTimeTo(this.#leaderClock.leaderTime)
     return this.#requireMachine().catalog.leases(query)
   }
 
@@ -257,7 +257,7 @@ export class NodeState implements LocalState {
    * until the log has ended that lease. A key's record does not name its lease, so a read cannot tell whether
    * its key is affected (rule 34).
    */
-  get #hasDueLease(): boolean {
+  get #hasExpiredLease(): boolean {
     return this.#requireMachine().garbage.hasExpiredLease(this.#leaderClock.leaderTime)
   }
 

@@ -4,9 +4,9 @@ import { resolve } from 'node:path'
 import type { Finding, MemberReport } from '../protocol/diagnosis.ts'
 
 import type { Member, MemberId } from '../raft/types.ts'
-import { type Host, hostOf } from './config/settings.ts'
+import { type HostEnvironment, hostOf } from './config/settings.ts'
 import { diagnose } from './diagnosis/diagnose.ts'
-import type { BootstrapWait, Facts, MemberFacts } from './diagnosis/facts.ts'
+import type { BootstrapWait, DiagnosisFacts, MemberFacts } from './diagnosis/facts.ts'
 import { FindingLog } from './diagnosis/finding-log.ts'
 import { isAdmitted } from './health/cluster-view.ts'
 import type { NodeParts } from './parts.ts'
@@ -19,8 +19,8 @@ type OwnDiagnosisOptions = NodeParts & {
   readonly bootstrapWait: () => BootstrapWait | undefined
   /** Returns this node's status message; undefined until the node has bootstrapped or joined a cluster. */
   readonly ownStatus: () => StatusMessage | undefined
-  readonly progress: () => Pick<
-    Facts,
+  readonly readinessFacts: () => Pick<
+    DiagnosisFacts,
     'leader' | 'isAdmitted' | 'repairReason' | 'snapshotProgress' | 'hasCaughtUp'
   >
 }
@@ -47,7 +47,7 @@ const rememberRefusalMs = 45_000
 
 export class OwnDiagnosis {
   readonly #options: OwnDiagnosisOptions
-  readonly #host: Host
+  readonly #host: HostEnvironment
   /**
    * For each node of the configuration file: how it has last contacted this node, and until when that contact
    * is remembered.
@@ -138,8 +138,8 @@ export class OwnDiagnosis {
     this.#findingLog.update(this.findings, now, { isNewPod })
   }
 
-  #gatherFacts(): Facts {
-    const { own, data, settings, members, clock, electionMs, progress } = this.#options
+  #gatherFacts(): DiagnosisFacts {
+    const { own, data, settings, members, clock, electionMs, readinessFacts } = this.#options
     const bootstrapWait = this.#options.bootstrapWait()
     const knownMembers = members.newestKnownMembers
     const listedMembers = settings.nodes.map((node) => ({
@@ -159,11 +159,11 @@ export class OwnDiagnosis {
       hadTimeForElection:
         clock.monotonic() - this.#electionGraceStartedAt >=
         Math.max(electionGracePeriod.minMs, electionGracePeriod.elections * electionMs),
-      ...progress(),
+      ...readinessFacts(),
     }
   }
 
-  #unknownNodes(members: readonly Member[]): Facts['nonMemberNodes'] {
+  #unknownNodes(members: readonly Member[]): DiagnosisFacts['nonMemberNodes'] {
     const { settings, clock } = this.#options
     return settings.nodes.flatMap((node) => {
       const contact = this.#contacts.get(node.peer)

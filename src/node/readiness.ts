@@ -96,7 +96,7 @@ export class Readiness {
         await activeNode.replica.barrier({ deadline: clock.monotonic() + 2000 })
         // Wait until the leader has recorded this node's restart in the configuration, which takes a few
         // milliseconds. This node cannot forward writes before that.
-        if (!activeNode.replica.isRegistered) {
+        if (!activeNode.replica.hasIncarnation) {
           await clock.sleep(2)
           continue
         }
@@ -126,10 +126,10 @@ export class Readiness {
    * the only harm is that the next start must catch up first.
    */
   async #removeCatchUpMarker(): Promise<void> {
-    const { catchingUpMarker, opened } = this.#options.storage
-    if (!catchingUpMarker.isSet || opened === undefined) return
+    const { catchingUpMarker, logAndState } = this.#options.storage
+    if (!catchingUpMarker.isSet || logAndState === undefined) return
     try {
-      await opened.machine.flush()
+      await logAndState.machine.flush()
       await catchingUpMarker.remove()
     } catch (error) {
       this.#options.logger.warn({ err: error }, 'could not record that this node has caught up')

@@ -112,7 +112,7 @@ export type TransportHandlers = {
    */
   readonly message: (from: MemberId, message: PeerMessage, hello: Hello) => void
   /** Called when a part of a long message has arrived, which shows that the sender is alive. */
-  readonly progress: (from: MemberId) => void
+  readonly partialMessage: (from: MemberId) => void
   /** Called when messages can be sent to this peer. */
   readonly connected: (peer: MemberId) => void
   /**
@@ -134,7 +134,7 @@ export type TransportHandlers = {
    */
   readonly serves?: () => boolean
   /** Called when a node of another cluster proves that its cluster lists this node as a member. */
-  readonly claimed: (hello: Hello) => void
+  readonly claimedByOtherCluster: (hello: Hello) => void
 }
 
 /** Counters since the start of the process, and the sizes of the outboxes. */
@@ -187,7 +187,7 @@ export interface Transport {
    * Replaces this node's handshake message (hello), for example after the bootstrap. All streams are reopened
    * with the new hello.
    */
-  introduce(hello: Hello): void
+  setHello(hello: Hello): void
   /**
    * Replaces the list of peers that may connect, and to which the transport stays connected. Connections to
    * other peers are closed.

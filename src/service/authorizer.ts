@@ -5,7 +5,7 @@
 // proceeds. If the copy refuses a request, the node may merely have missed a new grant. So the authorizer
 // first catches up with the leader (a read barrier), and checks again.
 
-import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/node-api.ts'
+import type { BarrierOptions, NodeApi, ReadTarget, StaleReadLimits } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Clock } from '../runtime/clock.ts'
 import { type AccessTarget, permits } from '../store/model/grants.ts'
@@ -186,7 +186,7 @@ export class Authorizer {
 
   #barrierOptionsOf(
     { deadline, signal, tokenHash, target, key, mode }: Call,
-    staleness?: Staleness,
+    staleness?: StaleReadLimits,
   ): BarrierOptions & ReadTarget {
     const shouldPrefetchKey = mode === 'read' && key !== undefined && key.length <= this.#limits.keyBytes
     return {

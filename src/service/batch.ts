@@ -3,7 +3,7 @@
 
 import { encodedSize, responseCost, resultOverheadBytes } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { Staleness, WriteTiming } from '../node/node-api.ts'
+import type { StaleReadLimits, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
@@ -40,7 +40,7 @@ type BatchOptions = {
    * If set, this node serves the reads without asking the leader, provided that its state is at most this
    * stale.
    */
-  readonly staleness?: Staleness | undefined
+  readonly staleness?: StaleReadLimits | undefined
   /** Reserves the memory for the values in the results. */
   readonly reservation: Reservation
 }

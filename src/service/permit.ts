@@ -1,7 +1,7 @@
 // A permit is the proof that a call was authorized. Only the `Authorizer` issues permits.
 
 import assert from 'node:assert/strict'
-import type { Staleness, WaitOptions } from '../node/node-api.ts'
+import type { StaleReadLimits, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type AccessTarget, isBackupPrincipal, mayMint, permits } from '../store/model/grants.ts'
 import type { HistoryPoint } from '../store/model/history.ts'
@@ -44,7 +44,7 @@ export type Call = WaitOptions & {
    * authorization. If the resulting permit is later confirmed with a read barrier, that barrier always asks
    * the leader.
    */
-  readonly staleness?: Staleness | undefined
+  readonly staleness?: StaleReadLimits | undefined
   /** The role that the token must have. Default: `any`. */
   readonly role?: Role | undefined
   /** The store, and the key or prefix, for which the token must have a grant. The store must exist. */

@@ -3,7 +3,7 @@
 
 import { responseCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { Staleness } from '../node/node-api.ts'
+import type { StaleReadLimits } from '../node/node-api.ts'
 import { maxReadBytes } from '../store/model/bounds.ts'
 import { type Response, responseOfRead } from './operations.ts'
 import type { Permit } from './permit.ts'
@@ -12,7 +12,7 @@ import type { Service } from './service.ts'
 import type { Transaction } from './transactions.ts'
 
 type ReadOptions = {
-  readonly staleness: Staleness | undefined
+  readonly staleness: StaleReadLimits | undefined
   /**
    * Opens the memory reservation for the values. Without this function, the caller must reserve that memory.
    */

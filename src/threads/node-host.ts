@@ -11,7 +11,7 @@ import type {
   LoginCheck,
   NodeReports,
   ReadTarget,
-  Staleness,
+  StaleReadLimits,
   WatchQuery,
 } from '../node/node-api.ts'
 import { reportOf } from '../node/node-api.ts'
@@ -74,7 +74,7 @@ export type ForwardedMethodName =
  */
 export type RpcMethods = ReturnType<NodeHost['handlers']> & {
   barrier(
-    params: DeadlineParam & ReadTarget & { readonly staleness: Staleness | undefined },
+    params: DeadlineParam & ReadTarget & { readonly staleness: StaleReadLimits | undefined },
   ): { readonly item: ItemOrMetadata | undefined } | undefined
 }
 
@@ -284,7 +284,7 @@ export class NodeHost {
         id: number
         writeSets: readonly (EncodedWriteSet | undefined)[]
       }) =>
-        node.finishEncoded(
+        node.finishEvaluationEncoded(
           id,
           writeSets.map((one) => one && { ...one, bytes: copyIfMessageIsLarger(one.bytes) }),
         ),

@@ -62,7 +62,7 @@ export class RecordingNode {
     this.transport.setPeers(peers.map(({ peer }) => peer))
     const handlers: TransportHandlers = {
       message: (from, message, { incarnation }) => this.messages.push({ from, message, incarnation }),
-      progress: () => {
+      partialMessage: () => {
         this.progress += 1
       },
       connected: (peer) => this.#note(`connected ${peer}`),
@@ -70,7 +70,7 @@ export class RecordingNode {
       request: (_, request) => this.answer(request),
       refused: (_, reason) => this.refusals.push(reason),
       refusedByPeer: () => undefined,
-      claimed: () => undefined,
+      claimedByOtherCluster: () => undefined,
     }
     await this.transport.start(handlers)
   }
@@ -212,9 +212,9 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
         { signal: AbortSignal.timeout(30_000) },
       )
       expect(answer).toEqual({ type: 'done' })
-      a.transport.introduce({ clusterId: cluster, id: 'a', incarnation: 4 })
+      a.transport.setHello({ clusterId: cluster, id: 'a', incarnation: 4 })
       expect(a.transport.isConnected(b.id)).toBe(false)
-      b.transport.introduce({ clusterId: cluster, id: 'b', incarnation: 5 })
+      b.transport.setHello({ clusterId: cluster, id: 'b', incarnation: 5 })
       await eventually('the connection', () => a.transport.isConnected(b.id) && b.transport.isConnected(a.id))
       a.transport.send(b.id, a.raft(b, { type: 'timeoutNow', term: 1 }))
       await eventually('the messages', () => b.messages.length === 1)

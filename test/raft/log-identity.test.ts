@@ -2,7 +2,7 @@
 // and a follower commits only entries that it has compared with the leader's (`safety.md`, rule 7).
 
 import { describe, expect, it } from 'vitest'
-import { logRecordAt } from '../../src/node/model/membership.ts'
+import { recordedLogIdentityAt } from '../../src/node/model/membership.ts'
 import {
   identifiedByLogId,
   identityAfterStart,
@@ -22,7 +22,10 @@ describe('the identity of a log', () => {
   const first: LogIdentity = { id: 'log', starts: 0, nonces: [] }
   const logAfter = (nonces: readonly number[]) =>
     nonces.reduce((log, nonce) => identityAfterStart(log, nonce, undefined), first)
-  const member = { ...configurationOf(['a']).members[0], log: logRecordAt(1, logAfter([11, 12])) } as Member
+  const member = {
+    ...configurationOf(['a']).members[0],
+    log: recordedLogIdentityAt(1, logAfter([11, 12])),
+  } as Member
 
   it.each([
     ['the registered start', [11, 12], { isRecordedLog: true, isRegistered: true, isRolledBack: false }],
@@ -58,7 +61,7 @@ describe('the identity of a log', () => {
   const manyNonces = Array.from({ length: 3 * maxRememberedStarts }, (_, at) => 100 + at)
 
   it('a log that was rolled back to an older copy is still detected after its node restarts many times', () => {
-    const before = { ...member, log: logRecordAt(1, logAfter([11])) }
+    const before = { ...member, log: recordedLogIdentityAt(1, logAfter([11])) }
     const copy = manyNonces.reduce((log, nonce) => identityAfterStart(log, nonce, before), logAfter([11]))
     expect(isRolledBack(member, copy)).toBe(true)
     expect(copy.nonces).toHaveLength(maxRememberedStarts)
@@ -70,7 +73,7 @@ describe('the identity of a log', () => {
       logAfter([11, 12]),
     )
     expect(isRecordedLog(member, looped)).toBe(true)
-    const registered = { ...member, log: logRecordAt(2, looped) }
+    const registered = { ...member, log: recordedLogIdentityAt(2, looped) }
     const next = identityAfterStart(looped, 13, registered)
     expect([isRecordedLog(registered, next), next.starts]).toEqual([true, looped.starts + 1])
   })

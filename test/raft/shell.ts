@@ -5,7 +5,7 @@
 import { pino } from 'pino'
 import { OutdatedLogDetector } from '../../src/node/members/own-log.ts'
 import { membersAtIndexOf } from '../../src/node/members/peer-configurations.ts'
-import { logRecordAt } from '../../src/node/model/membership.ts'
+import { recordedLogIdentityAt } from '../../src/node/model/membership.ts'
 import { isDemotedSince, isEarlierIncarnation } from '../../src/raft/legacy/incarnations.ts'
 import type { IndexedConfiguration } from '../../src/raft/log.ts'
 import {
@@ -60,7 +60,7 @@ export function acceptsMessage(
 export function registered(member: Member, { identity, rebuilding }: Report): Member | undefined {
   if (isRegistered(member, identity)) return undefined
   if (member.log === undefined ? rebuilding !== undefined : !isRecordedLog(member, identity)) return undefined
-  return { ...member, log: logRecordAt(0, identity) }
+  return { ...member, log: recordedLogIdentityAt(0, identity) }
 }
 
 /**
@@ -73,7 +73,7 @@ export function demoted(
   recordsLogIds: boolean,
 ): Member | undefined {
   if (rebuilding === undefined || identity.id === member.log?.id) return undefined
-  if (recordsLogIds) return { ...member, voter: false, log: logRecordAt(0, identity) }
+  if (recordsLogIds) return { ...member, voter: false, log: recordedLogIdentityAt(0, identity) }
   if (rebuilding === identifiedByLogId || isDemotedSince(member, rebuilding)) return undefined
   return { ...member, voter: false, since: rebuilding }
 }

@@ -286,7 +286,7 @@ export class FakeNode implements LocalNode {
 
   async finishEvaluation(): Promise<void> {}
 
-  async finishEncoded(): Promise<void> {}
+  async finishEvaluationEncoded(): Promise<void> {}
 
   async barrier(options: WaitOptions): Promise<void> {
     this.barriers += 1

@@ -144,7 +144,7 @@ export class InProcessCluster implements AsyncDisposable {
         },
         freeBytes: async () => 1024 * MiB,
         segmentBytes: MiB,
-        keepBytes: MiB,
+        keptLogBytes: MiB,
         reserveBytes: MiB,
         logger: pino({ base: { node: id } }, { write: line }),
         onFatal: (error) => this.failures.push(error),

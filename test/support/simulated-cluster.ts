@@ -33,7 +33,7 @@ export type SimulatedClusterOptions = {
   /** With `false`, syncs of log and state succeed without making anything durable. */
   readonly syncs?: boolean
   /** The node's limits: the segment size and retained size of its log, and the size limits of apply. */
-  readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keepBytes' | 'checkFiles' | 'sizes'>
+  readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keptLogBytes' | 'checkFiles' | 'sizes'>
   readonly onLog?: (id: string, message: string) => void
   /** Overrides parts of the default bootstrap settings. */
   readonly bootstrapRecord?: Partial<
@@ -203,7 +203,7 @@ export class SimulatedCluster implements AsyncDisposable {
 
   #dependencies({ id }: Machine): Partial<NodeDependencies> {
     return {
-      keepBytes: undefined,
+      keptLogBytes: undefined,
       freeBytes: async () => this.#free.get(id) ?? 2 ** 40,
       ...this.#options.parts,
     }

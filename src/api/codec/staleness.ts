@@ -1,6 +1,6 @@
 // Parses the query parameters of a read with bounded staleness: `maxStale`, `seenIndex` and `seenRevision`.
 
-import type { Staleness } from '../../node/node-api.ts'
+import type { StaleReadLimits } from '../../node/node-api.ts'
 import { parseDuration } from '../../protocol/duration.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
 import { invalid } from '../../service/refusals.ts'
@@ -12,7 +12,7 @@ import { invalid } from '../../service/refusals.ts'
  */
 export function parseStaleness(
   query: Readonly<Record<string, unknown>>,
-): Staleness | TrivetError | undefined {
+): StaleReadLimits | TrivetError | undefined {
   const { maxStale, consistency, seenIndex, seenRevision } = query
   if (maxStale === undefined) {
     if (seenIndex === undefined && seenRevision === undefined) return undefined
@@ -28,7 +28,7 @@ export function parseStaleness(
 }
 
 /** Like `parseStaleness`, but throws the error instead of returning it. */
-export function parseStalenessOrThrow(query: Readonly<Record<string, unknown>>): Staleness | undefined {
+export function parseStalenessOrThrow(query: Readonly<Record<string, unknown>>): StaleReadLimits | undefined {
   const staleness = parseStaleness(query)
   if (staleness instanceof Error) throw staleness
   return staleness

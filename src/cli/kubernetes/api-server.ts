@@ -11,7 +11,7 @@ import { AccessDeniedError } from './pod.ts'
 type KubernetesResource = { readonly replicas: unknown }
 
 /** The address of the API server, and the directory of the service account's files. */
-type ApiServerAccess = { readonly apiServer: string | undefined; readonly account: string }
+type ApiServerAccess = { readonly apiServer: string | undefined; readonly serviceAccountDirectory: string }
 
 type ApiResponse = {
   readonly path: string
@@ -93,12 +93,12 @@ function expiryOf(token: string): number {
 
 /** Sends a POST request if `resourceToCreate` is given, and otherwise a GET request. */
 async function sendApiRequest(
-  { apiServer, account }: ApiServerAccess,
+  { apiServer, serviceAccountDirectory }: ApiServerAccess,
   path: (namespace: string) => string,
   resourceToCreate?: object,
 ): Promise<ApiResponse> {
   // Read the files for each request, because the kubelet renews the token.
-  const readAccountFile = (name: string) => readFile(join(account, name), 'utf8')
+  const readAccountFile = (name: string) => readFile(join(serviceAccountDirectory, name), 'utf8')
   const [token, ca, namespace] = await Promise.all([
     readAccountFile('token'),
     readAccountFile('ca.crt'),

@@ -53,7 +53,7 @@ async function startPod(options: PodOptions & RunningNode): Promise<() => Promis
   let adminClient: AdminClient | undefined
   const pod = new Pod({
     ...options,
-    ownNode: { ...ownNode, peer, isFirstKey: ownNode.firstSeed !== undefined && peer === ownNode.peer },
+    ownNode: { ...ownNode, peer, hasDerivedKey: ownNode.firstSeed !== undefined && peer === ownNode.peer },
     desiredPodCountOf,
     hasPod,
     isNamespaceDeleted,

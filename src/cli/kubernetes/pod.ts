@@ -151,7 +151,7 @@ export class Pod {
     // is derived from the cluster's secret, so an earlier pod with this name had the same key. If that pod
     // has voted, this node must not reuse the key with an empty disk (`safety.md`, rule 10). The node decides
     // whether to keep or discard the key when it first hears from the cluster.
-    if (ownNode.isFirstKey === true && this.#members.length === 0) return
+    if (ownNode.hasDerivedKey === true && this.#members.length === 0) return
     const adminClient = await this.#dependencies.getAdminClient()
     const { id, http, p2p, peer } = ownNode
     if ((await adminClient.cluster()).members.some((member) => member.id === id)) return

@@ -5,11 +5,11 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { ClusterConfig } from '../../node/config/config.ts'
-import type { Host } from '../../node/config/settings.ts'
+import type { HostEnvironment } from '../../node/config/settings.ts'
 import { hasCode } from '../../store/engine/failure.ts'
 
 export type LaunchRecord = {
-  readonly host: Host
+  readonly host: HostEnvironment
   /** The nodes of the configuration file. */
   readonly nodes: readonly { readonly id: string; readonly http: string }[]
 }

@@ -203,10 +203,10 @@ function describeLoss({ log, state }: InspectionResult): readonly string[] {
 }
 
 function describeOutcome(inspection: InspectionResult, recoveryResult: RecoveryResult): readonly string[] {
-  const { clusterId, formerId, last, revision } = recoveryResult
+  const { clusterId, formerClusterId, last, revision } = recoveryResult
   const ownMember = inspection.configuration.members.find(({ peer }) => peer === inspection.self)
   return [
-    `${ownMember?.id} begins cluster ${clusterId} with everything ${inspection.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}, and rejects the members of ${formerId}.`,
+    `${ownMember?.id} begins cluster ${clusterId} with everything ${inspection.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}, and rejects the members of ${formerClusterId}.`,
     `Revisions jump to ${revision} on purpose, so that no new write gets a revision that a lost write had.`,
   ]
 }

@@ -7,7 +7,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
 import type { RowNameRange } from '../../store/rows/tombstone.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import { maxRangesAhead } from '../model/peer-messages.ts'
+import { maxPrefetchedRanges } from '../model/peer-messages.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
 import type { PeerRequest } from '../transport.ts'
 import { AdmissionQueue, type ExpensiveCommand } from './admission-queue.ts'
@@ -41,7 +41,7 @@ type AdmissionControlOptions = {
    * Called before a command enters the queue, to wake an idle replica. The queue checks its commands'
    * deadlines at the replica's ticks, which are rare while the replica is idle.
    */
-  readonly onWaiting: () => void
+  readonly onEnqueue: () => void
   readonly clock: Clock
 }
 
@@ -109,7 +109,7 @@ export class AdmissionControl {
       return this.#options.propose(commands, options)
     }
     try {
-      if (queuePosition?.ready !== undefined) await queuePosition.ready
+      if (queuePosition?.earlierCallsDone !== undefined) await queuePosition.earlierCallsDone
       if (this.#closeError !== undefined) throw this.#closeError
     } catch (error) {
       queuePosition?.leave()
@@ -117,7 +117,7 @@ export class AdmissionControl {
       return commands.map((command) => ({ error: command instanceof Uint8Array ? error : command }))
     }
     if (expensiveCommand === undefined) return propose()
-    this.#options.onWaiting()
+    this.#options.onEnqueue()
     return this.#queue.add(expensiveCommand, propose, options).finally(queuePosition?.leave)
   }
 
@@ -128,7 +128,7 @@ export class AdmissionControl {
   async #prefetch(allRanges: readonly RowNameRange[]): Promise<void> {
     const machine = this.#options.machine()
     if (machine === undefined || !supports(machine.commandVersion, 'tombstones')) return
-    const ranges = allRanges.slice(0, maxRangesAhead)
+    const ranges = allRanges.slice(0, maxPrefetchedRanges)
     this.#options.broadcastRequest({ type: 'readAhead', ranges })
     await machine.costs.readAhead(ranges)
   }

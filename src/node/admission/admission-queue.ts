@@ -52,12 +52,12 @@ type AdmissionQueueOptions = {
 /** An encoded command that needs admission. `lane` names the queue for its team and its type of command. */
 export type ExpensiveCommand = {
   readonly bytes: Uint8Array
-  readonly lane: string
+  readonly teamLaneName: string
   /**
    * The logged-in user (subject) that sent the command, if its login rule limits each user to a `share` of
    * the team's resources.
    */
-  readonly subject?: string | undefined
+  readonly loginSubject?: string | undefined
 }
 
 /**
@@ -65,26 +65,26 @@ export type ExpensiveCommand = {
  * token without waiting behind that token's range deletes. A lane exists while it has waiting or admitted
  * commands.
  */
-type Lane = {
+type TeamLane = {
   readonly name: string
   /**
    * The waiting commands, oldest first. The queue measures the cost of only the first, so that no work is
    * spent on commands that end up refused.
    */
-  readonly waiting: Set<QueuedCommand>
+  readonly waitingCommands: Set<QueuedCommand>
   /** The total estimated work of this lane's commands that are admitted but not applied yet. */
   admittedWork: number
-  isMeasuring: boolean
+  isMeasuringCost: boolean
 }
 
 type QueuedCommand = {
-  lane: Lane
+  teamLane: TeamLane
   readonly bytes: Uint8Array
   /**
    * The logged-in user that sent the command. Undefined for other tokens, and for a command that waits in the
    * overflow lane behind that user's earlier command.
    */
-  readonly subject: string | undefined
+  readonly loginSubject: string | undefined
   readonly propose: () => Promise<CommandResults>
   readonly waiter: Waiter<CommandResults>
   readonly arrivedAt: number
@@ -135,7 +135,7 @@ const durationEstimateTtlMs = 10_000
 export class AdmissionQueue {
   readonly #options: AdmissionQueueOptions
   /** The lanes (one queue per team and type of command) by name, in the order in which they are served. */
-  readonly #lanes = new Map<string, Lane>()
+  readonly #teamLanesByName = new Map<string, TeamLane>()
   /** The commands that are not proposed yet: those that wait, and those whose ranges are being prefetched. */
   readonly #unproposedCommands = new Set<QueuedCommand>()
   /**
@@ -175,8 +175,8 @@ export class AdmissionQueue {
     const token = 'token' in command ? state.catalog.token(command.token) : undefined
     // A command with an unknown token is cheap, because apply refuses it without reading any rows.
     if (token === undefined || state.costs.isCheap(command)) return undefined
-    const subject = token.share === undefined ? undefined : token.name
-    return { bytes, lane: `${command.type} of ${teamOf(token)}`, subject }
+    const loginSubject = token.share === undefined ? undefined : token.name
+    return { bytes, teamLaneName: `${command.type} of ${teamOf(token)}`, loginSubject }
   }
 
   /**
@@ -190,13 +190,15 @@ export class AdmissionQueue {
   ): Promise<CommandResults> {
     const { bytes } = command
     const userHasQueuedCommand =
-      command.subject !== undefined && this.#usersQueuedInMainLane.has(command.subject)
-    const subject = userHasQueuedCommand ? undefined : command.subject
-    const laneName = userHasQueuedCommand ? `${overflowLanePrefix}${command.lane}` : command.lane
+      command.loginSubject !== undefined && this.#usersQueuedInMainLane.has(command.loginSubject)
+    const loginSubject = userHasQueuedCommand ? undefined : command.loginSubject
+    const laneName = userHasQueuedCommand
+      ? `${overflowLanePrefix}${command.teamLaneName}`
+      : command.teamLaneName
     const arrivedAt = this.#options.clock.monotonic()
     const maxWaitMs = this.#maxWaitMs(arrivedAt, wait.deadline)
-    const lane = this.#laneNamed(laneName)
-    const [oldestCommand] = lane.waiting
+    const teamLane = this.#laneNamed(laneName)
+    const [oldestCommand] = teamLane.waitingCommands
     // Refuse at once if the queue is full, or if the commands ahead have already waited so long that this
     // command would probably time out.
     if (
@@ -208,22 +210,22 @@ export class AdmissionQueue {
     if (waiter.isSettled) return waiter.promise
     const refuseAt = arrivedAt + maxWaitMs
     const queuedCommand: QueuedCommand = {
-      lane,
+      teamLane,
       bytes,
-      subject,
+      loginSubject,
       propose,
       waiter,
       arrivedAt,
       refuseAt,
       cost: undefined,
     }
-    this.#lanes.set(laneName, lane)
-    lane.waiting.add(queuedCommand)
+    this.#teamLanesByName.set(laneName, teamLane)
+    teamLane.waitingCommands.add(queuedCommand)
     this.#unproposedCommands.add(queuedCommand)
-    if (subject !== undefined) this.#usersQueuedInMainLane.add(subject)
+    if (loginSubject !== undefined) this.#usersQueuedInMainLane.add(loginSubject)
     this.#unproposedBytes += bytes.length
     this.#deadlines.add(refuseAt)
-    this.#advanceLane(lane)
+    this.#advanceLane(teamLane)
     return waiter.promise
   }
 
@@ -243,9 +245,14 @@ export class AdmissionQueue {
     for (const queuedCommand of this.#unproposedCommands) this.#refuse(queuedCommand, error)
   }
 
-  #laneNamed(laneName: string): Lane {
+  #laneNamed(laneName: string): TeamLane {
     return (
-      this.#lanes.get(laneName) ?? { name: laneName, waiting: new Set(), admittedWork: 0, isMeasuring: false }
+      this.#teamLanesByName.get(laneName) ?? {
+        name: laneName,
+        waitingCommands: new Set(),
+        admittedWork: 0,
+        isMeasuringCost: false,
+      }
     )
   }
 
@@ -265,10 +272,10 @@ export class AdmissionQueue {
    */
   #isFull(bytes: Uint8Array, userHasQueuedCommand: boolean): boolean {
     const { maxWaiting, maxBytes } = this.#options
-    const usableFraction = userHasQueuedCommand ? 0.5 : 1
+    const usableQueueFraction = userHasQueuedCommand ? 0.5 : 1
     return (
-      this.#unproposedCommands.size >= usableFraction * maxWaiting ||
-      this.#unproposedBytes + bytes.length > usableFraction * maxBytes
+      this.#unproposedCommands.size >= usableQueueFraction * maxWaiting ||
+      this.#unproposedBytes + bytes.length > usableQueueFraction * maxBytes
     )
   }
 
@@ -279,37 +286,39 @@ export class AdmissionQueue {
 
   #remove(queuedCommand: QueuedCommand): void {
     if (!this.#unproposedCommands.delete(queuedCommand)) return
-    if (queuedCommand.subject !== undefined) this.#usersQueuedInMainLane.delete(queuedCommand.subject)
+    if (queuedCommand.loginSubject !== undefined)
+      this.#usersQueuedInMainLane.delete(queuedCommand.loginSubject)
     this.#unproposedBytes -= queuedCommand.bytes.length
-    queuedCommand.lane.waiting.delete(queuedCommand)
-    this.#forgetIfIdle(queuedCommand.lane)
+    queuedCommand.teamLane.waitingCommands.delete(queuedCommand)
+    this.#forgetIfIdle(queuedCommand.teamLane)
   }
 
-  #forgetIfIdle({ name: laneName, waiting, admittedWork, isMeasuring }: Lane): void {
-    if (waiting.size === 0 && admittedWork === 0 && !isMeasuring) this.#lanes.delete(laneName)
+  #forgetIfIdle({ name: laneName, waitingCommands, admittedWork, isMeasuringCost }: TeamLane): void {
+    if (waitingCommands.size === 0 && admittedWork === 0 && !isMeasuringCost)
+      this.#teamLanesByName.delete(laneName)
   }
 
   #advanceAllLanes(): void {
-    for (const lane of [...this.#lanes.values()]) this.#advanceLane(lane)
+    for (const teamLane of [...this.#teamLanesByName.values()]) this.#advanceLane(teamLane)
   }
 
   /**
    * Admits the oldest commands of one lane while the limits on work allow it. Then starts measuring the cost
    * of the next command.
    */
-  #advanceLane(lane: Lane): void {
-    for (const queuedCommand of lane.waiting) {
+  #advanceLane(teamLane: TeamLane): void {
+    for (const queuedCommand of teamLane.waitingCommands) {
       const { cost } = queuedCommand
       if (cost === undefined) {
-        if (!lane.isMeasuring) void this.#measureCost(queuedCommand)
+        if (!teamLane.isMeasuringCost) void this.#measureCost(queuedCommand)
         return
       }
       if (cost.largeDeletedRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
-        if (lane.name.startsWith(tombstoneWaitLanePrefix)) return
+        if (teamLane.name.startsWith(tombstoneWaitLanePrefix)) return
         this.#moveToTombstoneWaitLane(queuedCommand)
       } else if (
         this.#workCountedAgainstLimit < admissionWorkLimit ||
-        lane.admittedWork + cost.work <= guaranteedWorkPerLane
+        teamLane.admittedWork + cost.work <= guaranteedWorkPerLane
       )
         void this.#admit(queuedCommand, cost)
       else return
@@ -322,30 +331,30 @@ export class AdmissionQueue {
    * pass it meanwhile.
    */
   #moveToTombstoneWaitLane(queuedCommand: QueuedCommand): void {
-    const { lane } = queuedCommand
+    const { teamLane } = queuedCommand
     const { maxWaiting, maxBytes } = this.#options
-    const laneName = `${tombstoneWaitLanePrefix}${lane.name}`
+    const laneName = `${tombstoneWaitLanePrefix}${teamLane.name}`
     // Enforce the queue's size limits when a command changes lanes. `add` lets one command into an empty lane
     // even if the whole queue is full. Moving that command away empties its lane again, so a team could
     // otherwise repeat this and queue commands without bound.
     const isQueueOverLimit = this.#unproposedCommands.size > maxWaiting || this.#unproposedBytes > maxBytes
-    if (isQueueOverLimit && this.#laneNamed(laneName).waiting.size > 0) {
+    if (isQueueOverLimit && this.#laneNamed(laneName).waitingCommands.size > 0) {
       this.#refuse(queuedCommand, overloadedError())
       return
     }
-    queuedCommand.lane = this.#laneNamed(laneName)
-    queuedCommand.lane.waiting.add(queuedCommand)
-    this.#lanes.set(queuedCommand.lane.name, queuedCommand.lane)
-    lane.waiting.delete(queuedCommand)
-    this.#forgetIfIdle(lane)
+    queuedCommand.teamLane = this.#laneNamed(laneName)
+    queuedCommand.teamLane.waitingCommands.add(queuedCommand)
+    this.#teamLanesByName.set(queuedCommand.teamLane.name, queuedCommand.teamLane)
+    teamLane.waitingCommands.delete(queuedCommand)
+    this.#forgetIfIdle(teamLane)
   }
 
   /**
    * Measures the cost of a waiting command, and then tries to admit the commands of its lane. Never rejects.
    */
   async #measureCost(queuedCommand: QueuedCommand): Promise<void> {
-    const { lane } = queuedCommand
-    lane.isMeasuring = true
+    const { teamLane } = queuedCommand
+    teamLane.isMeasuringCost = true
     try {
       queuedCommand.cost =
         (await this.#options.machine()?.costs.measure(decodeCommand(queuedCommand.bytes))) ?? unknownCost
@@ -353,9 +362,9 @@ export class AdmissionQueue {
       this.#remove(queuedCommand)
       queuedCommand.waiter.reject(error)
     }
-    lane.isMeasuring = false
-    this.#advanceLane(lane)
-    this.#forgetIfIdle(lane)
+    teamLane.isMeasuringCost = false
+    this.#advanceLane(teamLane)
+    this.#forgetIfIdle(teamLane)
   }
 
   /**
@@ -364,16 +373,16 @@ export class AdmissionQueue {
    */
   async #admit(queuedCommand: QueuedCommand, cost: CommandCost): Promise<void> {
     const { clock, prefetch } = this.#options
-    const { lane, waiter } = queuedCommand
+    const { teamLane, waiter } = queuedCommand
     const admittedAt = clock.monotonic()
     // Count at least one unit of work. A lane without waiting commands and without admitted work counts as
     // idle, and would be removed while this command is still in the log.
-    const work = Math.max(1, cost.work)
+    const estimatedWork = Math.max(1, cost.work)
     // Small commands within `guaranteedWorkPerLane` do not count against the limit that all teams share.
     // Otherwise many teams with small commands could starve a larger command.
-    const countedWork = lane.admittedWork + work <= guaranteedWorkPerLane ? 0 : work
-    lane.waiting.delete(queuedCommand)
-    lane.admittedWork += work
+    const countedWork = teamLane.admittedWork + estimatedWork <= guaranteedWorkPerLane ? 0 : estimatedWork
+    teamLane.waitingCommands.delete(queuedCommand)
+    teamLane.admittedWork += estimatedWork
     this.#workCountedAgainstLimit += countedWork
     if (cost.largeDeletedRanges.length > 0) {
       queuedCommand.refuseAt = waiter.deadline
@@ -381,14 +390,15 @@ export class AdmissionQueue {
     }
     if (!waiter.isSettled) await this.#propose(queuedCommand)
     const endedAt = clock.monotonic()
-    if (work >= admissionWorkLimit) this.#lastLargeCommand = { durationMs: endedAt - admittedAt, endedAt }
-    lane.admittedWork -= work
+    if (estimatedWork >= admissionWorkLimit)
+      this.#lastLargeCommand = { durationMs: endedAt - admittedAt, endedAt }
+    teamLane.admittedWork -= estimatedWork
     this.#workCountedAgainstLimit -= countedWork
     // Round-robin: move this lane behind all other lanes, including those that were created while its command
     // ran.
-    this.#lanes.delete(lane.name)
-    this.#lanes.set(lane.name, lane)
-    this.#forgetIfIdle(lane)
+    this.#teamLanesByName.delete(teamLane.name)
+    this.#teamLanesByName.set(teamLane.name, teamLane)
+    this.#forgetIfIdle(teamLane)
     this.#advanceAllLanes()
   }
 

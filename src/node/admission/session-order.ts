@@ -38,7 +38,7 @@ type UnproposedCall = {
 
 type DeletedRange = Pick<CommandOf<'deleteRange'>, 'store' | 'prefix' | 'start' | 'end'>
 
-type SessionQueue = { readonly calls: Set<UnproposedCall>; ranges: number }
+type SessionQueue = { readonly calls: Set<UnproposedCall>; writtenRangeCount: number }
 
 /** A call's position in the queue of its session. */
 export type QueuePosition = {
@@ -46,7 +46,7 @@ export type QueuePosition = {
    * Resolves when the earlier calls on the same keys have left the queue. Undefined if there are none.
    * Rejects with `overloaded` or with the signal's reason.
    */
-  readonly ready: Promise<void> | undefined
+  readonly earlierCallsDone: Promise<void> | undefined
   /**
    * Removes the call from the queue. Call this when its commands are proposed or have failed. Calling it
    * twice is harmless.
@@ -82,31 +82,31 @@ export class SessionOrder {
   enter(commands: EncodedCommands, wait: WaitOptions): QueuePosition | undefined {
     const sessionKey = sessionOf(commands)
     if (sessionKey === undefined) return undefined
-    const session = this.#sessions.get(sessionKey) ?? { calls: new Set(), ranges: 0 }
+    const session = this.#sessions.get(sessionKey) ?? { calls: new Set(), writtenRangeCount: 0 }
     // Refuse the call at once if the session has reached its limit of unfinished writes, because apply would
     // refuse it anyway.
     if (session.calls.size >= formatLimits.sessionWrites)
-      return { ready: Promise.reject(overloadedError()), leave: () => {} }
+      return { earlierCallsDone: Promise.reject(overloadedError()), leave: () => {} }
     const leftQueue = Promise.withResolvers<void>()
     const call = { ...writtenRangesOf(commands), leftQueue: leftQueue.promise }
-    const hasTooManyRanges = session.ranges > maxComparedRanges
+    const hasTooManyRanges = session.writtenRangeCount > maxComparedRanges
     const earlierCalls = [...session.calls].filter((other) => hasTooManyRanges || mustKeepOrder(other, call))
     this.#sessions.set(sessionKey, session)
     session.calls.add(call)
-    session.ranges += call.writtenRanges.length
+    session.writtenRangeCount += call.writtenRanges.length
     const leave = (): void => {
       if (!session.calls.delete(call)) return
-      session.ranges -= call.writtenRanges.length
+      session.writtenRangeCount -= call.writtenRanges.length
       if (session.calls.size === 0) this.#sessions.delete(sessionKey)
       leftQueue.resolve()
     }
-    if (earlierCalls.length === 0) return { ready: undefined, leave }
+    if (earlierCalls.length === 0) return { earlierCallsDone: undefined, leave }
     const earlierCallsDone = Promise.all(earlierCalls.map((other) => other.leftQueue)).then(() => undefined)
     // Wait for at most half of the timeout. The call needs the other half to commit, or its outcome would be
     // unknown.
     const deadline = (this.#clock.monotonic() + wait.deadline) / 2
     return {
-      ready: withDeadline(earlierCallsDone, { ...wait, deadline }, this.#clock, overloadedError),
+      earlierCallsDone: withDeadline(earlierCallsDone, { ...wait, deadline }, this.#clock, overloadedError),
       leave,
     }
   }
@@ -148,12 +148,12 @@ function operationsOf(command: Command): readonly (Command | Operation)[] {
 }
 
 function rangeOf({ store, prefix, start, end }: DeletedRange): RowNameRange {
-  let from = storeKeyOf(store, prefix)
+  let firstRowName = storeKeyOf(store, prefix)
   // Keys are compared as Latin-1 strings, so the character U+0100 sorts after every key that has the prefix.
-  let to = `${from}\u0100`
-  if (start !== undefined && storeKeyOf(store, start) > from) from = storeKeyOf(store, start)
-  if (end !== undefined && storeKeyOf(store, end) < to) to = storeKeyOf(store, end)
-  return { from, to }
+  let rowNameLimit = `${firstRowName}\u0100`
+  if (start !== undefined && storeKeyOf(store, start) > firstRowName) firstRowName = storeKeyOf(store, start)
+  if (end !== undefined && storeKeyOf(store, end) < rowNameLimit) rowNameLimit = storeKeyOf(store, end)
+  return { from: firstRowName, to: rowNameLimit }
 }
 
 function storeKeyOf(store: string, key: Uint8Array): string {

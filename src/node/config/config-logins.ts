@@ -23,7 +23,11 @@ export type Issuer =
    * The issuer is the Kubernetes API server. `apiServer` is its URL, which is undefined outside a pod.
    * `account` is the directory with the pod's token and CA certificate.
    */
-  | { readonly type: 'kubernetes'; readonly apiServer: string | undefined; readonly account: string }
+  | {
+      readonly type: 'kubernetes'
+      readonly apiServer: string | undefined
+      readonly serviceAccountDirectory: string
+    }
 
 type ClaimConditions = readonly (readonly [claim: string, values: readonly string[]])[]
 
@@ -96,7 +100,7 @@ const claimRule: TextRule = {
   test: (text) => text !== '' && !/^\/.*~(?![01])/s.test(text),
 }
 
-const valueRule: TextRule = { expected: 'a text that is not empty', test: (text) => text !== '' }
+const nonEmptyTextRule: TextRule = { expected: 'a text that is not empty', test: (text) => text !== '' }
 
 /**
  * Returns the Kubernetes issuer: the address at which a pod reaches its API server, and the directory of the
@@ -105,7 +109,11 @@ const valueRule: TextRule = { expected: 'a text that is not empty', test: (text)
 export function kubernetesIssuerOf(env: Environment): Extract<Issuer, { type: 'kubernetes' }> {
   const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port = '443' } = env
   const apiServer = host === '' ? undefined : `https://${host.includes(':') ? `[${host}]` : host}:${port}`
-  return { type: 'kubernetes', apiServer, account: '/var/run/secrets/kubernetes.io/serviceaccount' }
+  return {
+    type: 'kubernetes',
+    apiServer,
+    serviceAccountDirectory: '/var/run/secrets/kubernetes.io/serviceaccount',
+  }
 }
 
 /** Returns the valid rules, and reports an error to `reader` for each invalid rule. */
@@ -146,10 +154,10 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
   ])
   if (fields === undefined) return undefined
   for (const field of [fields.keys, fields.audienceClaim, fields.contains, fields.share])
-    reader.recordNewKey(field)
+    reader.recordKeyUnknownToPreviousRelease(field)
   const name = reader.text(fields.name, nameRule)
   const issuer = readIssuer(reader, fields, env)
-  const audience = reader.text(fields.audience, valueRule)
+  const audience = reader.text(fields.audience, nonEmptyTextRule)
   const audienceClaim =
     (reader.isPresent(fields.audienceClaim) ? reader.text(fields.audienceClaim, claimRule) : undefined) ??
     'aud'
@@ -200,10 +208,10 @@ function readConditions(reader: ConfigReader, field: ConfigValue, claimNameRule?
   const entries = reader.isPresent(field) ? (reader.entries(field) ?? []) : []
   return entries.map(([claim, entryField]) => {
     if (claimNameRule?.test(claim) === false)
-      reader.expected(entryField, claimNameRule.expected, JSON.stringify(claim))
+      reader.addExpectedError(entryField, claimNameRule.expected, JSON.stringify(claim))
     const items = reader.isList(entryField) ? (reader.items(entryField) ?? []) : [entryField]
     if (items.length === 0) reader.addError(entryField, 'expected at least one value, found none')
-    return [claim, items.flatMap((item) => reader.text(item, valueRule) ?? [])]
+    return [claim, items.flatMap((item) => reader.text(item, nonEmptyTextRule) ?? [])]
   })
 }
 
@@ -215,7 +223,7 @@ function readGrants(reader: ConfigReader, field: ConfigValue): readonly Grant[] 
   return items.flatMap((item) => {
     const grant = readGrant(reader, item)
     const prefix = grant?.prefix ?? ''
-    if (prefix.includes(encodedSubjectPlaceholder)) reader.recordNewKey(item)
+    if (prefix.includes(encodedSubjectPlaceholder)) reader.recordKeyUnknownToPreviousRelease(item)
     const longestPrefix = prefix
       .replaceAll(`${subjectPlaceholder}/`, `${'x'.repeat(loginLimits.subjectBytes)}/`)
       .replaceAll(`${encodedSubjectPlaceholder}/`, `${'%00'.repeat(loginLimits.subjectBytes)}/`)

@@ -54,7 +54,7 @@ export type NodeConfig = {
 type NodesInput = {
   readonly nodes: ConfigValue
   readonly listen: ConfigValue
-  readonly directory: string
+  readonly configDirectory: string
   readonly hasTls: boolean
   readonly insecureBeyondLoopback: boolean
   readonly cluster: string | undefined
@@ -68,8 +68,8 @@ type ParsedNode = {
 }
 
 type ListenAddresses = {
-  readonly http: { readonly field: ConfigValue; readonly at: HostAndPort } | undefined
-  readonly redis: { readonly field: ConfigValue; readonly at: HostAndPort } | undefined
+  readonly http: { readonly field: ConfigValue; readonly address: HostAndPort } | undefined
+  readonly redis: { readonly field: ConfigValue; readonly address: HostAndPort } | undefined
   readonly p2p: string | undefined
 }
 
@@ -142,10 +142,10 @@ function readNode(
   const p2p = reader.text(fields.p2p, multiaddrRule)
   const { peer, seed } = readPeer(reader, fields.peer, { ...input, id })
   const data = reader.text(fields.data, dataRule)
-  const checkUnique = (at: ConfigValue, text: string | undefined, value = text) => {
-    const earlierPath = pathOfEarlierDuplicate(input.pathsByUniqueValue, value, at)
+  const checkUnique = (field: ConfigValue, text: string | undefined, value = text) => {
+    const earlierPath = pathOfEarlierDuplicate(input.pathsByUniqueValue, value, field)
     if (earlierPath !== undefined)
-      reader.addError(at, `expected a unique value, found that of ${earlierPath}: ${JSON.stringify(text)}`)
+      reader.addError(field, `expected a unique value, found that of ${earlierPath}: ${JSON.stringify(text)}`)
   }
   checkUnique(fields.p2p, p2p, p2p === undefined ? undefined : multiaddrTarget(p2p))
   checkUnique(fields.peer, peer)
@@ -153,10 +153,10 @@ function readNode(
   if (address === undefined) return undefined
   checkUnique(fields.http, address.origin, `${address.host}:${address.port}`)
   checkScheme(reader, fields.http, { ...input, parsedListen, isHttps: address.isHttps })
-  const http = parsedListen.http?.at ?? address
+  const http = parsedListen.http?.address ?? address
   checkTlsBeyondLoopback(reader, parsedListen.http?.field ?? fields.http, { ...input, host: http.host })
   const { redis } = parsedListen
-  if (redis !== undefined) checkTlsBeyondLoopback(reader, redis.field, { ...input, host: redis.at.host })
+  if (redis !== undefined) checkTlsBeyondLoopback(reader, redis.field, { ...input, host: redis.address.host })
   if (p2p === undefined || peer === undefined || data === undefined) return undefined
   const config = {
     id,
@@ -164,11 +164,11 @@ function readNode(
     p2p,
     peer,
     firstSeed: seed && (() => seed),
-    data: resolve(input.directory, data),
+    data: resolve(input.configDirectory, data),
     listen: {
       http: { host: http.host, port: http.port },
       p2p: parsedListen.p2p ?? p2p,
-      redis: redis?.at,
+      redis: redis?.address,
     },
   }
   return { config, fields }
@@ -185,7 +185,7 @@ function readPeer(
 ): { readonly peer: string | undefined; readonly seed?: Uint8Array } {
   if (reader.isPresent(field)) return { peer: reader.text(field, peerRule) }
   if (secret.type === 'absent')
-    reader.expected(field, 'a peer id, or a secret of the cluster that gives each node its key')
+    reader.addExpectedError(field, 'a peer id, or a secret of the cluster that gives each node its key')
   if (secret.type !== 'valid') return { peer: undefined }
   const seed = firstSeed(secret.text, { cluster: cluster ?? '', id })
   return { peer: peerOfSeed(seed), seed }
@@ -228,7 +228,7 @@ function readListen(reader: ConfigReader, section: ConfigValue): ListenAddresses
   const fields = reader.section(section, ['http', 'p2p', 'redis'])
   const readAddress = (field: ConfigValue) => {
     const hostAndPort = reader.optional(field, 'host and port, like 0.0.0.0:7001', parseHostAndPort)
-    return hostAndPort === undefined ? undefined : { field, at: hostAndPort }
+    return hostAndPort === undefined ? undefined : { field, address: hostAndPort }
   }
   const p2p = reader.isPresent(fields.p2p) ? reader.text(fields.p2p, multiaddrRule) : undefined
   return { http: readAddress(fields.http), redis: readAddress(fields.redis), p2p }

@@ -34,7 +34,7 @@ export type TextRule = {
   readonly expected: string
   readonly test: (text: string) => boolean
   /** The value is never shown, not even in an error. */
-  readonly secret?: boolean
+  readonly isSecret?: boolean
 }
 
 type Bounds = { readonly min: number; readonly max: number }
@@ -66,7 +66,7 @@ export class ConfigReader {
    * The paths of the configuration keys that the previous release of Trivet would reject. An operator must
    * change them before a downgrade.
    */
-  readonly newKeys: string[] = []
+  readonly keysUnknownToPreviousRelease: string[] = []
   readonly root: ConfigValue
   readonly #file: string
   readonly #env: Environment
@@ -152,9 +152,10 @@ export class ConfigReader {
    * Notes that the previous release of Trivet would reject this configuration key or its value. Does nothing
    * if the file leaves the key out.
    */
-  recordNewKey({ path, node }: ConfigValue): void {
+  recordKeyUnknownToPreviousRelease({ path, node }: ConfigValue): void {
     const shownPath = path.slice(0, maxShownCharacters)
-    if (node !== undefined && !this.newKeys.includes(shownPath)) this.newKeys.push(shownPath)
+    if (node !== undefined && !this.keysUnknownToPreviousRelease.includes(shownPath))
+      this.keysUnknownToPreviousRelease.push(shownPath)
   }
 
   isPresent(field: ConfigValue): boolean {
@@ -214,7 +215,7 @@ export class ConfigReader {
   entries(field: ConfigValue): readonly (readonly [string, ConfigValue])[] | undefined {
     const node = this.#resolveAlias(field.node)
     if (!isMap(node)) {
-      this.expected(field, 'a map')
+      this.addExpectedError(field, 'a map')
       return undefined
     }
     return node.items.map((pair) => {
@@ -229,7 +230,7 @@ export class ConfigReader {
   items(field: ConfigValue): readonly ConfigValue[] | undefined {
     const node = this.#resolveAlias(field.node)
     if (!isSeq(node)) {
-      this.expected(field, 'a list')
+      this.addExpectedError(field, 'a list')
       return undefined
     }
     return node.items.map((item, at) => {
@@ -250,10 +251,10 @@ export class ConfigReader {
     const text = this.#scalarText(field)
     if (text.type === 'invalid') return undefined
     if (text.type === 'text' && rule.test(text.text)) return text.text
-    this.expected(
+    this.addExpectedError(
       field,
       rule.expected,
-      rule.secret === true && text.type === 'text' ? describeSecret(text.text) : undefined,
+      rule.isSecret === true && text.type === 'text' ? describeSecret(text.text) : undefined,
     )
     return undefined
   }
@@ -289,13 +290,13 @@ export class ConfigReader {
   duration(field: ConfigValue, bounds: Bounds): number | undefined {
     const expected = `a duration from ${formatDuration(bounds.min)} to ${formatDuration(bounds.max)}, written like 100ms, 1s or 5m`
     return this.optional(field, expected, (text) => {
-      if (withOneUnit(text) !== text) this.recordNewKey(field)
+      if (withOneUnit(text) !== text) this.recordKeyUnknownToPreviousRelease(field)
       return valueIfWithinBounds(parseDuration(text), bounds)
     })
   }
 
   /** Records an error of the form "expected ..., found ...". */
-  expected(field: ConfigValue, expected: string, shownValue?: string): void {
+  addExpectedError(field: ConfigValue, expected: string, shownValue?: string): void {
     this.addError(field, `expected ${expected}, found ${shownValue ?? this.#describeValue(field)}`)
   }
 
@@ -303,7 +304,7 @@ export class ConfigReader {
     const node = this.#resolveAlias(field.node)
     if (isMap(node)) return 'a map'
     if (isSeq(node)) return 'a list'
-    const text = this.#scalarText(field, { silent: true })
+    const text = this.#scalarText(field, { suppressesErrors: true })
     if (text.type !== 'text') return 'nothing'
     // An item of `tokens` must be a map. A string in its place may be a misplaced secret, so show only its
     // length.
@@ -321,7 +322,7 @@ export class ConfigReader {
    */
   #scalarText(
     field: ConfigValue,
-    options: { readonly silent?: boolean } = {},
+    options: { readonly suppressesErrors?: boolean } = {},
   ): { readonly type: 'text'; readonly text: string } | { readonly type: 'absent' | 'invalid' } {
     const node = this.#resolveAlias(field.node)
     if (!isScalar(node) || node.value === null) return { type: 'absent' }
@@ -334,7 +335,7 @@ export class ConfigReader {
       // in each value.
       if (variable !== undefined) return variable.replace(/[\r\n]+$/, '')
       hasUnsetVariable = true
-      if (options.silent !== true)
+      if (options.suppressesErrors !== true)
         this.addError(field, `the environment variable ${name || reference} is not set`)
       return ''
     })

@@ -40,7 +40,7 @@ const tokenNameRule: TextRule = {
 const secretRule: TextRule = {
   expected: `a secret of at least ${minSecretLength} characters`,
   test: (text) => [...text].length >= minSecretLength && text.length <= 1_024,
-  secret: true,
+  isSecret: true,
 }
 
 const prefixRule: TextRule = {
@@ -143,7 +143,7 @@ export function readClusterSecret(reader: ConfigReader, field: ConfigValue): Clu
   const text = reader.text(field, {
     expected: `a secret of at least ${minSecretLength} ${secretDescription}`,
     test: (value) => value.length >= minSecretLength && secretOf(value) === value,
-    secret: true,
+    isSecret: true,
   })
   return text === undefined ? { type: 'invalid' } : { type: 'valid', text }
 }

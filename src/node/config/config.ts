@@ -167,7 +167,7 @@ function readAtMost(path: string, max: number): Buffer {
 }
 
 function readConfig(reader: ConfigReader, path: string, env: Environment): ClusterConfig | undefined {
-  const directory = dirname(path)
+  const configDirectory = dirname(path)
   const fields = reader.fields(reader.root, [
     'cluster',
     'secret',
@@ -190,12 +190,12 @@ function readConfig(reader: ConfigReader, path: string, env: Environment): Clust
     test: isDisplayName,
   })
   const secret = readClusterSecret(reader, fields.secret)
-  const tls = readTls(reader, fields.tls, directory)
+  const tls = readTls(reader, fields.tls, configDirectory)
   const http = readHttp(reader, fields.http)
   const nodes = readNodes(reader, {
     nodes: fields.nodes,
     listen: fields.listen,
-    directory,
+    configDirectory,
     hasTls: reader.isPresent(fields.tls),
     insecureBeyondLoopback: http.insecureBeyondLoopback,
     cluster,
@@ -211,20 +211,21 @@ function readConfig(reader: ConfigReader, path: string, env: Environment): Clust
     log: readLog(reader, fields.log),
     threads: reader.integer(fields.threads, { min: 0, max: maxThreads }),
     foundingErrors: reader.bootstrapErrors,
-    newKeys: reader.newKeys,
+    newKeys: reader.keysUnknownToPreviousRelease,
   }
   return cluster === undefined ? undefined : { path, cluster, nodes, tls, http, limits, stores, ...config }
 }
 
-function readTls(reader: ConfigReader, field: ConfigValue, directory: string): ClusterConfig['tls'] {
+function readTls(reader: ConfigReader, field: ConfigValue, configDirectory: string): ClusterConfig['tls'] {
   if (!reader.isPresent(field)) return undefined
   const fields = reader.fields(field, ['cert', 'key'])
   if (fields === undefined) return undefined
-  const readPath = (at: ConfigValue) => {
-    const text = reader.text(at, { expected: 'the path of a PEM file', test: (value) => value !== '' })
+  const readPath = (pathField: ConfigValue) => {
+    const text = reader.text(pathField, { expected: 'the path of a PEM file', test: (value) => value !== '' })
     if (text === undefined) return undefined
-    const file = resolve(directory, text)
-    if (!isReadableFile(file)) reader.addError(at, `expected a file that can be read, found none at ${file}`)
+    const file = resolve(configDirectory, text)
+    if (!isReadableFile(file))
+      reader.addError(pathField, `expected a file that can be read, found none at ${file}`)
     return file
   }
   const cert = readPath(fields.cert)
@@ -281,7 +282,7 @@ const atomicKeyBounds = { min: operationLimits.operations, max: formatLimits.ran
 
 function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['limits'] {
   const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes', 'atomicKeys'])
-  reader.recordNewKey(fields.atomicKeys)
+  reader.recordKeyUnknownToPreviousRelease(fields.atomicKeys)
   const valueBytes = reader.integer(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaults.valueBytes
   // The default limit on the body of a batch request must have space for the largest value. Clients need a
   // batch request even for a single value if its key is too long for a URL.

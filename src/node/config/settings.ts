@@ -23,11 +23,11 @@ export type NodeAddress = {
    * True if `peer` was derived from the cluster's secret, because the configuration file gives no peer id. A
    * node that was replaced no longer has that derived key.
    */
-  readonly isFirstKey?: boolean
+  readonly hasDerivedKey?: boolean
 }
 
 /** How the operator runs the nodes, so that the diagnosis can suggest commands that work there. */
-export type Host = {
+export type HostEnvironment = {
   readonly type: 'shell' | 'systemd' | 'kubernetes'
   /** The absolute path of the configuration file, if a later start can read it again. */
   readonly config?: string | undefined
@@ -55,7 +55,7 @@ export type NodeSettings = {
   /** The host and port where Redis clients reach this node; undefined if it does not serve them. */
   readonly redis?: string | undefined
   /** How the operator runs the nodes. By default they are assumed to be started from a shell. */
-  readonly host?: Host | undefined
+  readonly host?: HostEnvironment | undefined
   /** `stores` and `tokens` are used only for the bootstrap of the cluster. */
   readonly stores: readonly StoreDefinition[]
   readonly tokens: readonly Token[]
@@ -78,7 +78,7 @@ export type NodeSettings = {
   readonly newKeys?: () => readonly string[]
 }
 
-export function hostOf({ host }: NodeSettings): Host {
+export function hostOf({ host }: NodeSettings): HostEnvironment {
   return host ?? { type: 'shell' }
 }
 
@@ -111,7 +111,7 @@ export function settingsOf(
       seed ? [{ id, peer, p2p, seed }] : [],
     ),
     nodes: config.nodes.map(({ id, peer, http, p2p, firstSeed }) => {
-      return { id, peer, http, p2p, ...(firstSeed && { isFirstKey: true }) }
+      return { id, peer, http, p2p, ...(firstSeed && { hasDerivedKey: true }) }
     }),
     stores: config.stores,
     tokens: config.tokens,
@@ -188,8 +188,8 @@ export function configDifferences(
   )
   const hasSameNodes =
     expectedNodes.length === members.length &&
-    expectedNodes.every(({ id, peer, isFirstKey }) =>
-      isFirstKey === true ? membersById.has(id) : membersById.get(id)?.peer === peer,
+    expectedNodes.every(({ id, peer, hasDerivedKey }) =>
+      hasDerivedKey === true ? membersById.has(id) : membersById.get(id)?.peer === peer,
     )
   if (!hasSameNodes) differingSections.push('nodes')
   const storeNames = new Set(state.stores().map((store) => store.name))

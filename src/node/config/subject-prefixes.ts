@@ -32,7 +32,7 @@ type LoginRuleGrants = { readonly name: string; readonly issuer: object; readonl
  * prefix up to the first placeholder.
  */
 type PrefixTemplate = {
-  readonly rule: string
+  readonly ruleName: string
   readonly prefix: string
   readonly textBeforePlaceholder: string
 }
@@ -59,8 +59,8 @@ export function describePrefixOverlaps(
       ({ prefix }) => isRelevantPrefix(prefix) || isRelevantPrefix(template.prefix),
     )
     if (overlappingTemplate !== undefined) {
-      const pairText = `${overlappingTemplate.prefix} of the rule ${overlappingTemplate.rule} and ${template.prefix} of the rule ${template.rule}`
-      overlaps.set(template.rule, `${pairText} may give two subjects the same keys`)
+      const pairText = `${overlappingTemplate.prefix} of the rule ${overlappingTemplate.ruleName} and ${template.prefix} of the rule ${template.ruleName}`
+      overlaps.set(template.ruleName, `${pairText} may give two subjects the same keys`)
     }
     enclosingTemplates = [...enclosingTemplates, template]
   }
@@ -83,7 +83,7 @@ function templatesOf(rules: readonly LoginRuleGrants[]): readonly PrefixTemplate
         prefix.startsWith(encodedSubjectPlaceholder, placeholderOffset),
         issuer,
       ])
-      templates.set(key, { rule: name, prefix, textBeforePlaceholder })
+      templates.set(key, { ruleName: name, prefix, textBeforePlaceholder })
     }
   }
   return [...templates.values()].sort(

@@ -1,8 +1,8 @@
 // Explains to the operator why a node is still waiting to bootstrap or join a cluster, and what to do.
 
 import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
-import type { Host } from '../config/settings.ts'
-import type { BootstrapWait, Facts, NodeFacts } from './facts.ts'
+import type { HostEnvironment } from '../config/settings.ts'
+import type { BootstrapWait, DiagnosisFacts, NodeFacts } from './facts.ts'
 import { noQuorumFinding } from './no-leader.ts'
 import {
   addOrReplaceMemberStep,
@@ -19,7 +19,7 @@ import {
  * The facts about a node that has not bootstrapped or joined a cluster yet. There are no real members yet, so
  * `members` lists the nodes that this node polls.
  */
-type BootstrapFacts = Pick<Facts, 'own' | 'host' | 'members'>
+type BootstrapFacts = Pick<DiagnosisFacts, 'own' | 'host' | 'members'>
 
 export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: BootstrapWait): Finding {
   const { own, host, members } = facts
@@ -70,7 +70,7 @@ export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: Bootstrap
     case 'not-member':
       return finding('not-a-member', `${id} is empty, and is not a member of the cluster of ${nodeNames}.`, [
         ...joinSteps(host, own),
-        ...(bootstrapWait.isCertain
+        ...(bootstrapWait.doNodesHaveCluster
           ? []
           : [
               checkStep(
@@ -145,7 +145,7 @@ export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: Bootstrap
  * Builds the message for a node that has found its disk empty although its cluster exists. Such a node
  * replaces its initial key by a random key, and stops. `own` has the peer id of the new key.
  */
-export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
+export function initialKeyReplacedFinding(host: HostEnvironment, own: NodeFacts): Finding {
   return {
     problem: 'not-a-member',
     members: [own.id],
@@ -158,7 +158,7 @@ export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
  * Returns the steps by which an operator brings an empty node into the cluster. They cover both adding and
  * replacing a member, because the node cannot know whether a member of its name exists.
  */
-function joinSteps(host: Host, own: NodeFacts): Step[] {
+function joinSteps(host: HostEnvironment, own: NodeFacts): Step[] {
   const openingWords = `If trivet status lists ${own.id}, replace that member`
   return [
     withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords }), own),

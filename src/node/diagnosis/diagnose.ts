@@ -4,7 +4,7 @@
 import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
 import { alarmFinding, withFullStop } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
-import { type Exclusion, type Facts, idsOf, type MemberFacts } from './facts.ts'
+import { type DiagnosisFacts, type Exclusion, idsOf, type MemberFacts } from './facts.ts'
 import { diagnoseNoLeader, memberAheadOfLeaderFinding } from './no-leader.ts'
 import { isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
 import {
@@ -21,7 +21,7 @@ import {
  * Returns the findings, the most severe first; empty if all is well. If the node cannot serve, the first
  * finding says why.
  */
-export function diagnose(facts: Facts): readonly Finding[] {
+export function diagnose(facts: DiagnosisFacts): readonly Finding[] {
   const { own, members, bootstrap, exclusion, leader, repairReason } = facts
   if (bootstrap !== undefined) return [bootstrapFinding(facts, bootstrap)]
   if (exclusion !== undefined) return [exclusionFinding(facts, exclusion)]
@@ -53,7 +53,7 @@ export function diagnose(facts: Facts): readonly Finding[] {
   ]
 }
 
-function ownFindings(facts: Facts): Finding[] {
+function ownFindings(facts: DiagnosisFacts): Finding[] {
   const { own, isAdmitted, repairReason, snapshotProgress, hasCaughtUp } = facts
   if (!isAdmitted) return [notAdmittedFinding(own.id, snapshotProgress)]
   if (repairReason !== undefined) return [repairFinding(facts, repairReason)]
@@ -81,7 +81,7 @@ function notAdmittedFinding(id: string, snapshotProgress?: string): Finding {
   }
 }
 
-function repairFinding({ own, host, members }: Facts, why: string): Finding {
+function repairFinding({ own, host, members }: DiagnosisFacts, why: string): Finding {
   const commonFields = { problem: 'repairing', members: [own.id] } as const
   const summary = `${own.id} does not serve: ${withFullStop(why)}`
   const reachableMembers = members.filter(isMemberReachable)
@@ -107,7 +107,7 @@ function repairFinding({ own, host, members }: Facts, why: string): Finding {
   }
 }
 
-function memberDownFinding({ host, members, leader }: Facts, member: MemberFacts): Finding {
+function memberDownFinding({ host, members, leader }: DiagnosisFacts, member: MemberFacts): Finding {
   const leaderFacts = members.find(({ id }) => id === leader)
   return {
     problem: 'member-down',
@@ -118,7 +118,7 @@ function memberDownFinding({ host, members, leader }: Facts, member: MemberFacts
   }
 }
 
-function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): Finding {
+function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exclusion): Finding {
   const commonFields = { members: [own.id] }
   switch (exclusion.type) {
     case 'removed':
@@ -139,14 +139,14 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
         steps: [waitStep('Wait a few seconds.')],
       }
     case 'claimed': {
-      const { by, clusterId } = exclusion
+      const { claimingMemberId, clusterId } = exclusion
       const memberNames = joinNames(idsOf(members))
       const rejoinSteps =
         host.type === 'kubernetes'
           ? [
               checkStep(
-                [by],
-                `Otherwise follow "Recover a lost quorum" in docs/kubernetes.md, with ${by} as the survivor.`,
+                [claimingMemberId],
+                `Otherwise follow "Recover a lost quorum" in docs/kubernetes.md, with ${claimingMemberId} as the survivor.`,
               ),
             ]
           : [
@@ -155,18 +155,18 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
               ...startSteps(
                 host,
                 members,
-                `Its cluster.yml must list ${by} under nodes, with its addresses and its peer id.`,
+                `Its cluster.yml must list ${claimingMemberId} under nodes, with its addresses and its peer id.`,
               ),
             ]
       return {
         ...commonFields,
         problem: 'second-cluster',
-        summary: `${own.id} has bootstrapped a second cluster, while ${by} has it as a member of cluster ${clusterId}, so it serves no more.`,
-        dataAtRisk: `You can keep only one cluster. These steps keep that of ${by}, and lose what was written to ${memberNames} since the bootstrap.`,
+        summary: `${own.id} has bootstrapped a second cluster, while ${claimingMemberId} has it as a member of cluster ${clusterId}, so it serves no more.`,
+        dataAtRisk: `You can keep only one cluster. These steps keep that of ${claimingMemberId}, and lose what was written to ${memberNames} since the bootstrap.`,
         steps: [
           checkStep(
-            [by],
-            `If ${by} is a leftover whose data you do not want, stop it and do nothing else. ${own.id} serves again after two minutes.`,
+            [claimingMemberId],
+            `If ${claimingMemberId} is a leftover whose data you do not want, stop it and do nothing else. ${own.id} serves again after two minutes.`,
           ),
           ...rejoinSteps,
         ],

@@ -2,7 +2,7 @@
 
 import type { MemberReport } from '../../protocol/diagnosis.ts'
 import type { Member } from '../../raft/types.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 
 /**
  * Why a node has not bootstrapped or joined a cluster yet. `nodes` are the ids of the nodes that it is
@@ -26,7 +26,7 @@ export type BootstrapWait =
    * The `nodes` do not know this node as a member. `isCertain` is true if they belong to a cluster. Otherwise
    * they may be empty nodes with a different configuration file.
    */
-  | { readonly type: 'not-member'; readonly nodes: readonly string[]; readonly isCertain: boolean }
+  | { readonly type: 'not-member'; readonly nodes: readonly string[]; readonly doNodesHaveCluster: boolean }
   | { readonly type: 'refused'; readonly nodes: readonly string[]; readonly reason: string }
   /**
    * The node has lost its Raft log. `nodesWithoutLog` lists the other nodes that have no log either. It is
@@ -46,7 +46,7 @@ export type Exclusion =
    * This node has lost its disk, and has then bootstrapped a second cluster by mistake. `by` is a member of
    * the first cluster, which still lists this node as a member.
    */
-  | { readonly type: 'claimed'; readonly by: string; readonly clusterId: string }
+  | { readonly type: 'claimed'; readonly claimingMemberId: string; readonly clusterId: string }
 
 /** The facts about a node that are needed to print a `trivet` command for it. */
 export type NodeFacts = Pick<Member, 'id' | 'peer' | 'http' | 'p2p' | 'readOnly'> & {
@@ -67,9 +67,9 @@ export type MemberFacts = NodeFacts & {
   readonly refusal?: { readonly isOtherCluster: boolean; readonly serves: boolean } | undefined
 }
 
-export type Facts = {
+export type DiagnosisFacts = {
   readonly own: NodeFacts
-  readonly host: Host
+  readonly host: HostEnvironment
   /** The members of the newest configuration that this node knows, including this node. */
   readonly members: readonly MemberFacts[]
   /**

@@ -1,7 +1,7 @@
 // The messages and advice for problems that stop a node, because continuing could harm the cluster's data.
 
 import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 import type { NodeFacts } from './facts.ts'
 import { checkStep, emptyAndRestartSteps, emptyDirectoryStep, startSteps } from './steps.ts'
 
@@ -25,7 +25,7 @@ export function duplicateProcessFinding(id: string): Finding {
  * Describes the problem that this node's data still differs from the majority's data, although the node has
  * replayed its whole log.
  */
-export function divergedAfterReplayFinding(host: Host, own: NodeFacts): Finding {
+export function divergedAfterReplayFinding(host: HostEnvironment, own: NodeFacts): Finding {
   const { id } = own
   const likelyCauses =
     `If the voters were put back from older copies, ${id} has later writes that they lack. To keep those instead, stop all nodes, ` +
@@ -39,23 +39,23 @@ export function divergedAfterReplayFinding(host: Host, own: NodeFacts): Finding 
   }
 }
 
-type RestoredCopy = { readonly host: Host; readonly own: NodeFacts }
+type RestoredCopy = { readonly host: HostEnvironment; readonly own: NodeFacts }
 
 const omitRestoredFlagAdvice = 'Leave out --restored, TRIVET_RESTORED and restoredVolumes.'
 
 /**
- * Explains why the only voter of a cluster cannot start from a copy of its data with `--restored`. `hasGrown`
+ * Explains why the only voter of a cluster cannot start from a copy of its data with `--restored`. `hasUnknownNodes`
  * is true if the configuration file lists nodes that are not members in that copy. `replicas` are the read
  * replicas that the copy lists.
  */
 export function cannotRestoreSoleVoterFinding(
   { host, own }: RestoredCopy,
-  { hasGrown, replicas }: { readonly hasGrown: boolean; readonly replicas: readonly string[] },
+  { hasUnknownNodes, replicas }: { readonly hasUnknownNodes: boolean; readonly replicas: readonly string[] },
 ): Finding {
   const { id, data } = own
   const commonFields = { problem: 'restore-refused', members: [id] } as const
   const summary = `The copy in ${data} has this node as the only voter, so nobody could admit it after --restored.`
-  if (hasGrown) {
+  if (hasUnknownNodes) {
     return {
       ...commonFields,
       summary: `${summary} It does not know all nodes of cluster.yml, which have later data.`,

@@ -19,7 +19,7 @@ type ActiveFinding = {
  * A finding is logged after it has lasted this many milliseconds. Elections and restarts take less time, so
  * they log no finding.
  */
-const logAfterMs = 5000
+const defaultLogDelayMs = 5000
 
 /**
  * How long a new pod waits before it logs a missing quorum, in milliseconds. A new pod may reach no other pod
@@ -82,7 +82,7 @@ export class FindingLog {
 /** How long a finding must last before it is logged, in milliseconds. */
 function logDelayMs(problem: Finding['problem'], { isNewPod }: { readonly isNewPod: boolean }): number {
   if (isNewPod && problem === 'no-quorum') return newPodLogDelayMs
-  return problemsLoggedAtOnce.has(problem) ? 0 : logAfterMs
+  return problemsLoggedAtOnce.has(problem) ? 0 : defaultLogDelayMs
 }
 
 /**

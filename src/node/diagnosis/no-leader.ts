@@ -3,7 +3,7 @@
 
 import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
 import { majority } from '../../raft/quorum.ts'
-import { type Facts, idsOf, type MemberFacts } from './facts.ts'
+import { type DiagnosisFacts, idsOf, type MemberFacts } from './facts.ts'
 import { canVote, isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
 import {
   addOrReplaceMemberStep,
@@ -20,9 +20,11 @@ import {
  * The facts that explain a missing quorum. `stopped` is true if this node is not running, as when
  * `trivet recover` examines its directory.
  */
-type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & { readonly stopped?: boolean }
+type QuorumFacts = Pick<DiagnosisFacts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & {
+  readonly isStopped?: boolean
+}
 
-export function diagnoseNoLeader(facts: Facts): Finding {
+export function diagnoseNoLeader(facts: DiagnosisFacts): Finding {
   const { members, hadTimeForElection } = facts
   if (!hadTimeForElection)
     return noLeaderFinding('No leader is known yet.', [waitStep('Wait a few seconds for an election.')])
@@ -52,7 +54,7 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 
 /** Describes a missing quorum: too few voters are running and able to vote. */
 export function noQuorumFinding(facts: QuorumFacts): Finding {
-  const { own, host, members, nonMemberNodes, stopped: isStopped } = facts
+  const { own, host, members, nonMemberNodes, isStopped } = facts
   // A node that runs on a restored copy of its data may not know members that joined after the copy was made.
   // So the other nodes of the configuration file count as members that are down.
   const runsOnRestoredCopy = members.some(({ id, report }) => id === own.id && report?.admitted === false)
@@ -66,7 +68,7 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
   const recoverySource = memberWithLatestData(members.filter(isMemberReachable))
   const recovery =
     recoverySource &&
-    planRecoveryFrom(recoverySource, { host, members, stopped: isStopped ? own.id : undefined })
+    planRecoveryFrom(recoverySource, { host, members, stoppedMemberId: isStopped ? own.id : undefined })
   const canElectOnceAllVotersRun =
     members.filter(({ voter }) => voter).length - unadmittedVoters.length >= quorumOf(members)
   const problem = canElectOnceAllVotersRun
@@ -124,7 +126,7 @@ function checkUnknownNodesStep(id: string, nonMemberIds: readonly string[]): Ste
  * later. The advice is to restart with `--restored`, which makes the node accept all nodes of its
  * configuration file.
  */
-function unknownMembersFinding({ own, host }: Facts, refusedIds: readonly string[]): Finding {
+function unknownMembersFinding({ own, host }: DiagnosisFacts, refusedIds: readonly string[]): Finding {
   return {
     problem: 'unknown-members',
     members: [own.id],
@@ -138,7 +140,11 @@ function unknownMembersFinding({ own, host }: Facts, refusedIds: readonly string
  * another member has committed. The cluster still serves, so the advice keeps the leader's data. The operator
  * may choose to recover from that member instead.
  */
-export function memberAheadOfLeaderFinding({ host }: Facts, member: MemberFacts, leader: string): Finding {
+export function memberAheadOfLeaderFinding(
+  { host }: DiagnosisFacts,
+  member: MemberFacts,
+  leader: string,
+): Finding {
   if (member.report?.admitted === false) return restoredMemberAheadOfLeaderFinding(host, member, leader)
   const { id } = member
   const keepDataAdvice = `To keep the later writes instead, stop all nodes, and run trivet recover on ${id}, which lists the further steps. Otherwise go on.`
@@ -157,7 +163,7 @@ export function memberAheadOfLeaderFinding({ host }: Facts, member: MemberFacts,
  * that its data is better than the leader's.
  */
 function restoredMemberAheadOfLeaderFinding(
-  host: Facts['host'],
+  host: DiagnosisFacts['host'],
   member: MemberFacts,
   leader: string,
 ): Finding {
@@ -221,7 +227,10 @@ function noLeaderFinding(summary: string, steps: Finding['steps']): Finding {
   return { problem: 'no-leader', members: [], summary, steps }
 }
 
-function cutOffFromLeaderFinding({ own, host, members }: Facts, memberWithLeader: MemberFacts): Finding {
+function cutOffFromLeaderFinding(
+  { own, host, members }: DiagnosisFacts,
+  memberWithLeader: MemberFacts,
+): Finding {
   const leader = memberWithLeader.report?.leader
   const unreachableLeaders = members.filter((member) => member.id === leader && !isMemberReachable(member))
   return noLeaderFinding(
@@ -232,12 +241,15 @@ function cutOffFromLeaderFinding({ own, host, members }: Facts, memberWithLeader
   )
 }
 
-function clusterRunsWithoutNodeFinding({ own, host, members }: Facts, refusingMember: MemberFacts): Finding {
+function clusterRunsWithoutNodeFinding(
+  { own, host, members }: DiagnosisFacts,
+  refusingMember: MemberFacts,
+): Finding {
   const node = members.find(({ id }) => id === own.id) ?? own
   const isInOtherCluster = refusingMember.refusal?.isOtherCluster === true
   const addSteps = isInOtherCluster
     ? []
-    : [addOrReplaceMemberStep(host, node, { action: 'add', endpoint: refusingMember })]
+    : [addOrReplaceMemberStep(host, node, { action: 'add', endpointMember: refusingMember })]
   return {
     problem: 'left-behind',
     members: [own.id],

@@ -3,7 +3,7 @@
 
 import { type Finding, joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
 import { noQuorumFinding, quorumOf } from './no-leader.ts'
 import {
@@ -29,7 +29,7 @@ export type RecoveryFacts = {
   }
   /** The data directory of the stopped node. */
   readonly data: string
-  readonly host: Host
+  readonly host: HostEnvironment
   /**
    * The responses of the running nodes, by node id. All members and all nodes in the configuration file were
    * asked. A node that is down has no entry.
@@ -85,14 +85,18 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   }
 }
 
-function recoveryAdvice(host: Host, own: ReachableMember, members: readonly MemberFacts[]): Finding {
+function recoveryAdvice(
+  host: HostEnvironment,
+  own: ReachableMember,
+  members: readonly MemberFacts[],
+): Finding {
   const isOnlyMember = members.length === 1
-  if (!isOnlyMember) return noQuorumFinding({ own, host, members, nonMemberNodes: [], stopped: true })
+  if (!isOnlyMember) return noQuorumFinding({ own, host, members, nonMemberNodes: [], isStopped: true })
   return {
     problem: 'quorum-lost',
     members: [own.id],
     summary: `${own.id} is the only member, and cannot serve from its data as it is.`,
-    ...planRecoveryFrom(own, { host, members, stopped: own.id }),
+    ...planRecoveryFrom(own, { host, members, stoppedMemberId: own.id }),
   }
 }
 

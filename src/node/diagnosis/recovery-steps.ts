@@ -3,7 +3,7 @@
 
 import { type Finding, joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
 import { majority } from '../../raft/quorum.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
 import {
   addOrReplaceMemberStep,
@@ -80,7 +80,11 @@ function lastIndexOf({ report }: ReachableMember): number {
  */
 export function planRecoveryFrom(
   source: ReachableMember,
-  { host, members, stopped }: { host: Host; members: readonly MemberFacts[]; stopped?: string | undefined },
+  {
+    host,
+    members,
+    stoppedMemberId,
+  }: { host: HostEnvironment; members: readonly MemberFacts[]; stoppedMemberId?: string | undefined },
 ): Pick<Finding, 'steps'> & { readonly dataAtRisk: string } {
   const reachableMembers = members.filter(isMemberReachable)
   const needsSalvage = !source.report.hasState || lastIndexOf(source) === 0
@@ -90,7 +94,7 @@ export function planRecoveryFrom(
     steps: [
       ...stopSteps(
         host,
-        reachableMembers.filter(({ id }) => id !== stopped),
+        reachableMembers.filter(({ id }) => id !== stoppedMemberId),
       ),
       ...compareLogsSteps(host, source, reachableMembers),
       recoverStep(host, source, { salvage: needsSalvage }),
@@ -104,7 +108,7 @@ export function planRecoveryFrom(
 
 /** Returns the steps that bring the other members into the new cluster that was recovered from `source`. */
 export function rejoinStepsAfterRecovery(
-  host: Host,
+  host: HostEnvironment,
   source: MemberFacts,
   {
     reachableMembers,
@@ -121,12 +125,14 @@ export function rejoinStepsAfterRecovery(
       : ['The remaining steps bring the other members back, and trivet member add waits for this start.']),
     ...(source.readOnly ? [describeNewVoter(source, otherMembers)] : []),
   ]
-  const addOptions = { action: 'add', endpoint: source, isEndpointStarting: true } as const
+  const addOptions = { action: 'add', endpointMember: source, isEndpointStarting: true } as const
   return [
     ...startSteps(host, [source], notes.join(' ')),
     ...reachableMembers.map((member) => emptyDirectoryStep(host, member)),
     ...reachableMembers.map((member) => addOrReplaceMemberStep(host, member, addOptions)),
-    ...lostMembers.map((member) => addOrReplaceMemberStep(host, member, { ...addOptions, newKey: true })),
+    ...lostMembers.map((member) =>
+      addOrReplaceMemberStep(host, member, { ...addOptions, needsNewKey: true }),
+    ),
     ...startSteps(
       host,
       otherMembers,
@@ -153,7 +159,7 @@ function describeNewVoter({ id }: MemberFacts, otherMembers: readonly MemberFact
  * their last entry.
  */
 function compareLogsSteps(
-  host: Host,
+  host: HostEnvironment,
   source: ReachableMember,
   reachableMembers: readonly ReachableMember[],
 ): Step[] {

@@ -3,7 +3,7 @@
 
 import { joinNames, type Step } from '../../protocol/diagnosis.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 import { idsOf, type NodeFacts } from './facts.ts'
 
 export function waitStep(text: string): Step {
@@ -15,7 +15,7 @@ export function checkStep(members: readonly string[], text: string, command?: st
 }
 
 /** Returns the steps that start these nodes. `note` is appended to the text of each step. */
-export function startSteps(host: Host, nodes: readonly NodeFacts[], note?: string): Step[] {
+export function startSteps(host: HostEnvironment, nodes: readonly NodeFacts[], note?: string): Step[] {
   return stepsGroupedByCommand('start', nodes, {
     text: (names, locationText) => {
       const terminalHint = host.type === 'shell' ? ', in a terminal of its own' : ''
@@ -35,11 +35,11 @@ export function startSteps(host: Host, nodes: readonly NodeFacts[], note?: strin
 }
 
 /** Returns the steps for members that this node cannot reach, which may be stopped or cut off. */
-export function startOrReconnectSteps(host: Host, nodes: readonly NodeFacts[]): Step[] {
+export function startOrReconnectSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): Step[] {
   return startSteps(host, nodes, 'If it runs already, read its log, and check the network between the nodes.')
 }
 
-export function startRestoredStep(host: Host, node: NodeFacts): Step {
+export function startRestoredStep(host: HostEnvironment, node: NodeFacts): Step {
   const step = { action: 'start', members: [node.id], restored: true } as const
   if (host.type === 'kubernetes') {
     return { ...step, text: `Name ${node.id} in the chart's value restoredVolumes, with a new label.` }
@@ -57,7 +57,7 @@ export function startRestoredStep(host: Host, node: NodeFacts): Step {
   return { ...step, text, ...commandField(command && `${command} --restored`) }
 }
 
-export function stopSteps(host: Host, nodes: readonly NodeFacts[]): Step[] {
+export function stopSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): Step[] {
   // Kubernetes gets no step to stop a node, because it would restart the stopped pod.
   if (host.type === 'kubernetes') return []
   return stepsGroupedByCommand('stop', nodes, {
@@ -75,7 +75,7 @@ export function stopSteps(host: Host, nodes: readonly NodeFacts[]): Step[] {
  * Returns the step that empties a data directory. Its command moves the files aside instead of deleting them,
  * so that a wrong decision can be undone.
  */
-export function emptyDirectoryStep(host: Host, { id, data }: NodeFacts): Step {
+export function emptyDirectoryStep(host: HostEnvironment, { id, data }: NodeFacts): Step {
   const step = { action: 'empty', members: [id] } as const
   if (host.type === 'kubernetes') {
     const command = `kubectl delete pvc data-${id} --wait=false && kubectl delete pod ${id} --now`
@@ -96,7 +96,7 @@ export function emptyDirectoryStep(host: Host, { id, data }: NodeFacts): Step {
  * come before the start.
  */
 export function emptyAndRestartSteps(
-  host: Host,
+  host: HostEnvironment,
   node: NodeFacts,
   stepsBeforeStart: readonly Step[] = [],
 ): Step[] {
@@ -109,7 +109,11 @@ export function emptyAndRestartSteps(
   ]
 }
 
-export function recoverStep(host: Host, node: NodeFacts, { salvage }: { readonly salvage: boolean }): Step {
+export function recoverStep(
+  host: HostEnvironment,
+  node: NodeFacts,
+  { salvage }: { readonly salvage: boolean },
+): Step {
   const step = { action: 'recover', members: [node.id], ...(salvage && { salvage }) } as const
   const flags = salvage ? '--salvage --force' : '--force'
   if (host.type === 'kubernetes') {
@@ -125,7 +129,7 @@ export function recoverStep(host: Host, node: NodeFacts, { salvage }: { readonly
  * known.
  */
 export function commandForDataDirectory(
-  host: Host,
+  host: HostEnvironment,
   { data }: NodeFacts,
   name: string,
   flags = '',
@@ -139,9 +143,9 @@ export function commandForDataDirectory(
 type MemberChange = {
   readonly action: 'add' | 'replace'
   /** True if the node needs a new private key, because it has none or must not reuse its key. */
-  readonly newKey?: boolean
+  readonly needsNewKey?: boolean
   /** The running member to which the operator sends the `trivet member` command. */
-  readonly endpoint?: NodeFacts | undefined
+  readonly endpointMember?: NodeFacts | undefined
   /**
    * True if an earlier step has just started the member `endpoint`. The command then gets a long timeout,
    * because that member may not be listening yet.
@@ -151,36 +155,36 @@ type MemberChange = {
   readonly openingWords?: string
 }
 
-export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: MemberChange): Step {
-  const { action, newKey = false, endpoint, isEndpointStarting = false, openingWords } = change
+export function addOrReplaceMemberStep(host: HostEnvironment, node: NodeFacts, change: MemberChange): Step {
+  const { action, needsNewKey = false, endpointMember, isEndpointStarting = false, openingWords } = change
   const { id, http, p2p, readOnly } = node
   const isPod = host.type === 'kubernetes'
   const keygenCommand = commandForDataDirectory(host, node, 'keygen')
-  const peer = newKey ? keygenCommand && `"$(${keygenCommand})"` : shellWord(node.peer)
+  const peer = needsNewKey ? keygenCommand && `"$(${keygenCommand})"` : shellWord(node.peer)
   const flags = [
     `--http ${shellWord(http)} --p2p ${shellWord(p2p)} --peer ${peer}`,
     ...(readOnly ? ['--read-only'] : []),
     // Outside Kubernetes, the operator starts the new node only in a later step, so the command must not wait
     // for that node.
     ...(isPod ? [] : ['--no-wait']),
-    ...(endpoint === undefined ? [] : [`--endpoint ${shellWord(endpoint.http)}`]),
+    ...(endpointMember === undefined ? [] : [`--endpoint ${shellWord(endpointMember.http)}`]),
     ...(isEndpointStarting ? ['--timeout 5m'] : []),
   ]
   const command = `trivet member ${action} ${id} ${flags.join(' ')}`
   const actionText =
     action === 'add' ? `Add ${id} as a ${readOnly ? 'read replica' : 'member'}` : `Replace ${id}`
   const sentences = [
-    ...(newKey
+    ...(needsNewKey
       ? [`Give ${id} a new machine or a new, empty data directory, where trivet keygen makes its key.`]
       : []),
     `${openingWords ?? actionText}${isPod ? '' : ', with an admin token in TRIVET_TOKEN'}.`,
-    ...(newKey ? [`If cluster.yml has a peer for ${id}, put the new peer id there.`] : []),
+    ...(needsNewKey ? [`If cluster.yml has a peer for ${id}, put the new peer id there.`] : []),
   ]
   return {
     action,
     members: [id],
     ...(readOnly && { readOnly }),
-    ...(newKey && { newKey }),
+    ...(needsNewKey && { newKey: needsNewKey }),
     text: sentences.join(' '),
     ...commandField(peer && (isPod ? commandInPod(id, command) : command)),
   }
@@ -190,10 +194,18 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
  * Returns the steps that replace a member by a node with a new key. `endpoint` is a running member, to which
  * the operator sends the command.
  */
-export function replaceMemberSteps(host: Host, node: NodeFacts, endpoint?: NodeFacts): Step[] {
+export function replaceMemberSteps(
+  host: HostEnvironment,
+  node: NodeFacts,
+  endpointMember?: NodeFacts,
+): Step[] {
   if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
   return [
-    addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, endpoint }),
+    addOrReplaceMemberStep(host, node, {
+      action: 'replace',
+      needsNewKey: true,
+      endpointMember,
+    }),
     ...startSteps(host, [node]),
   ]
 }

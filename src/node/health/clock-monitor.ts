@@ -64,12 +64,12 @@ export class ClockMonitor {
     const tooLargeSince = this.#offsetTooLargeSince.get(source) ?? clock.monotonic()
     this.#offsetTooLargeSince.set(source, tooLargeSince)
     if (clock.monotonic() - tooLargeSince < alarmDelayMs) return
-    const isNew = !this.#alarms.has(source)
+    const isNewAlarm = !this.#alarms.has(source)
     const alarm = describeAlarm(
       `${Math.round(Math.abs(offset) / 1_000)} s ${offset > 0 ? 'ahead of' : 'behind'}`,
       offset > 0,
     )
     this.#alarms.set(source, alarm)
-    if (isNew) logger.warn(alarm)
+    if (isNewAlarm) logger.warn(alarm)
   }
 }

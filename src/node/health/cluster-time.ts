@@ -31,12 +31,12 @@ export type ClusterTimeOptions = {
    * After all nodes were down, the cluster time jumps forward with the voters' clocks for this many
    * milliseconds, because those clocks may not be synchronized yet. Default: 60,000.
    */
-  readonly settling?: number | undefined
+  readonly clockSettlingMs?: number | undefined
 }
 
 export class ClusterTime {
   readonly #clock: Clock
-  readonly #settlingMs: number
+  readonly #clockSettlingMs: number
   /**
    * The last known cluster time in milliseconds since the epoch, and the machine's uptime (`sinceBoot`) at
    * that moment.
@@ -44,9 +44,9 @@ export class ClusterTime {
   #lastReading: { readonly time: number; readonly uptimeMs: number } | undefined
   #jumpsAllowedUntil = 0
 
-  constructor({ clock, settling = defaultClockSettlingMs }: ClusterTimeOptions) {
+  constructor({ clock, clockSettlingMs = defaultClockSettlingMs }: ClusterTimeOptions) {
     this.#clock = clock
-    this.#settlingMs = settling
+    this.#clockSettlingMs = clockSettlingMs
   }
 
   /**
@@ -81,7 +81,7 @@ export class ClusterTime {
     const lastReading = this.#lastReading
     if (lastReading === undefined) {
       if (median === undefined) return undefined
-      this.#jumpsAllowedUntil = uptimeMs + this.#settlingMs
+      this.#jumpsAllowedUntil = uptimeMs + this.#clockSettlingMs
       return this.#setTime(Math.max(median, minTime), uptimeMs)
     }
     const elapsedMs = uptimeMs - lastReading.uptimeMs

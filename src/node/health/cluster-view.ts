@@ -30,13 +30,13 @@ const maxStatusAgeMs = 3000
  * A member whose last status is at most this many milliseconds old may come back soon, so the log entries
  * that it needs are kept (rule 26).
  */
-const logRetentionMs = 60_000
+const keepLogForSilentMemberMs = 60_000
 
 /**
  * One comparison of the voters' clocks with the cluster time. At the cluster time `time`, the median of the
  * clocks was `aheadMs` milliseconds ahead.
  */
-type ClockComparison = { readonly time: number; readonly aheadMs: number }
+type ClockComparison = { readonly clusterTime: number; readonly medianClockAheadMs: number }
 
 /**
  * The smallest step of the clocks that counts as a jump, in milliseconds. A smaller step may come from a
@@ -78,13 +78,14 @@ export class ClusterView {
     })
     // Trust the cluster time in a leader's status only if that leader's term is current. A leader that was
     // paused and deposed has missed later corrections of the cluster time (rule 23).
-    const isLeader = status.role === 'leader' && status.term >= term
+    const isFromCurrentLeader = status.role === 'leader' && status.term >= term
     if (status.time === undefined) return
     // This node may still act as the leader although the sender has replaced it. Then it must not adopt the
     // sender's time yet, because the timestamps of its own log entries must neither jump nor go back. It
     // remembers the new leader, and adopts that leader's time after it has stepped down.
-    if (isLeader && role === 'leader') this.#newerLeader = { peer, sinceBoot: this.#clock.sinceBoot() }
-    this.#clusterTime.adoptPeerTime(status.time, isLeader && role !== 'leader')
+    if (isFromCurrentLeader && role === 'leader')
+      this.#newerLeader = { peer, sinceBoot: this.#clock.sinceBoot() }
+    this.#clusterTime.adoptPeerTime(status.time, isFromCurrentLeader && role !== 'leader')
   }
 
   /**
@@ -121,10 +122,10 @@ export class ClusterView {
    * Returns the applied index of each member that has sent a status within the last minute, even if the
    * member is down now.
    */
-  lastApplied(excludedMembers: readonly Member[] = []): readonly number[] {
+  recentAppliedIndexes(excludedMembers: readonly Member[] = []): readonly number[] {
     const now = this.#clock.monotonic()
     return [...this.#statusByPeer].flatMap(([peer, { status, receivedAt }]) =>
-      now - receivedAt <= logRetentionMs && !excludedMembers.some((member) => member.peer === peer)
+      now - receivedAt <= keepLogForSilentMemberMs && !excludedMembers.some((member) => member.peer === peer)
         ? [status.lastApplied]
         : [],
     )
@@ -177,10 +178,10 @@ export class ClusterView {
     if (time === undefined || median === undefined) return
     // Record only how far the clocks are ahead of the cluster time, never how far they are behind. Otherwise
     // the correction of clocks that were behind would count as a forward jump.
-    this.#lastComparison = { time, aheadMs: Math.max(0, median - time) }
+    this.#lastComparison = { clusterTime: time, medianClockAheadMs: Math.max(0, median - time) }
     if (
       lastComparison !== undefined &&
-      this.#lastComparison.aheadMs - lastComparison.aheadMs > minClockJumpMs
+      this.#lastComparison.medianClockAheadMs - lastComparison.medianClockAheadMs > minClockJumpMs
     )
       this.#comparisonBeforeJump = lastComparison
   }
@@ -193,8 +194,10 @@ export class ClusterView {
   get clockJump(): ClockJump | undefined {
     const comparisonBeforeJump = this.#comparisonBeforeJump
     if (comparisonBeforeJump === undefined) return undefined
-    const jumpMs = Math.round((this.#lastComparison?.aheadMs ?? 0) - comparisonBeforeJump.aheadMs)
-    return jumpMs > minClockJumpMs ? { at: comparisonBeforeJump.time, ms: jumpMs } : undefined
+    const jumpMs = Math.round(
+      (this.#lastComparison?.medianClockAheadMs ?? 0) - comparisonBeforeJump.medianClockAheadMs,
+    )
+    return jumpMs > minClockJumpMs ? { at: comparisonBeforeJump.clusterTime, ms: jumpMs } : undefined
   }
 
   /** Returns how far this node's clock and the cluster time are ahead of the median of the voters' clocks. */
@@ -249,7 +252,7 @@ export class ClusterView {
   }
 
   /** Describes the members as `/v1/cluster` shows them. `own` is the status of this node. */
-  members(options: {
+  memberStatuses(options: {
     readonly members: readonly Member[]
     readonly own: StatusMessage
     readonly connected: (peer: MemberId) => boolean

@@ -9,7 +9,7 @@ import type { MemberId, PeerDisks } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
-import type { DiskPart, DiskWait } from '../replica/disk-meter.ts'
+import type { DiskWait, DiskWriteKind } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { DiskReport, StatusMessage } from '../transport.ts'
 
@@ -19,10 +19,10 @@ type DiskMonitorOptions = NodeContext & { readonly replica: Replica }
  * A sign that this node's disk is slow. If `isStalled` is true, a single write is overdue. Otherwise many
  * writes were slow.
  */
-type SlowDiskSymptom = DiskWait & { readonly part: DiskPart; readonly isStalled: boolean }
+type SlowDiskSymptom = DiskWait & { readonly writeKind: DiskWriteKind; readonly isStalled: boolean }
 
 /** One disk counts as much faster than another disk if its writes are at least this many times as fast. */
-const minSpeedRatio = 4
+const minSpeedRatioOfFasterDisk = 4
 
 /**
  * A disk counts as slow only if its writes take at least this many milliseconds. The limit for LevelDB
@@ -153,16 +153,21 @@ export class DiskMonitor implements PeerDisks {
     const { diskMeter: disk } = this.#options.replica
     const pendingStateWrite = this.#pendingWriteSymptom('state')
     const slowWriteSymptoms = (['log', 'state'] as const)
-      .map((part) => ({ ...disk.sustainedWait(part), part, isStalled: false }))
-      .filter(({ part, ms }) => ms >= slowWriteMs[part])
+      .map((writeKind) => ({ ...disk.sustainedWait(writeKind), writeKind, isStalled: false }))
+      .filter(({ writeKind, ms }) => ms >= slowWriteMs[writeKind])
     return pendingStateWrite.ms >= stateStallMs
       ? [pendingStateWrite, ...slowWriteSymptoms]
       : slowWriteSymptoms
   }
 
-  #pendingWriteSymptom(part: DiskPart): SlowDiskSymptom {
-    const { ms, unitMs } = this.#options.replica.diskMeter.runningWait(part)
-    return { part, isStalled: true, ms, unitMs: ms >= hungWriteMs ? ms : unitMs }
+  #pendingWriteSymptom(writeKind: DiskWriteKind): SlowDiskSymptom {
+    const { ms, msPerStandardWrite } = this.#options.replica.diskMeter.runningWait(writeKind)
+    return {
+      writeKind,
+      isStalled: true,
+      ms,
+      msPerStandardWrite: ms >= hungWriteMs ? ms : msPerStandardWrite,
+    }
   }
 
   /**
@@ -183,20 +188,23 @@ export class DiskMonitor implements PeerDisks {
    * log and to LevelDB. The peer must be much faster at the kind of write that is slow on this node, and not
    * much slower at the other kind.
    */
-  #hasFasterDisk(peer: MemberId, { part, ms, unitMs, isStalled }: SlowDiskSymptom): boolean {
+  #hasFasterDisk(peer: MemberId, { writeKind, ms, msPerStandardWrite, isStalled }: SlowDiskSymptom): boolean {
     const { replica, status } = this.#options
     const writeMs = status(peer)?.disk?.writeMs ?? {}
-    const peerWriteMs = writeMs[part]
+    const peerWriteMs = writeMs[writeKind]
     // If the peer's disk speed is unknown, prefer the peer only when this node's disk fails the liveness
     // check.
     if (peerWriteMs === undefined) return isStalled && this.livenessFailures.length > 0 && !this.isSlow(peer)
-    const otherWriteKind = part === 'log' ? 'state' : 'log'
+    const otherWriteKind = writeKind === 'log' ? 'state' : 'log'
     const maxOtherWriteKindMs = Math.max(
       slowWriteMs[otherWriteKind],
-      ms / minSpeedRatio,
-      minSpeedRatio * (replica.diskMeter.reportedMs(otherWriteKind) ?? 0),
+      ms / minSpeedRatioOfFasterDisk,
+      minSpeedRatioOfFasterDisk * (replica.diskMeter.reportedMs(otherWriteKind) ?? 0),
     )
-    return peerWriteMs * minSpeedRatio <= unitMs && (writeMs[otherWriteKind] ?? 0) <= maxOtherWriteKindMs
+    return (
+      peerWriteMs * minSpeedRatioOfFasterDisk <= msPerStandardWrite &&
+      (writeMs[otherWriteKind] ?? 0) <= maxOtherWriteKindMs
+    )
   }
 
   /**
@@ -212,7 +220,7 @@ export class DiskMonitor implements PeerDisks {
     // While this node's disk is stalled, count only peers whose disks are much faster. All disks may have
     // stalled at the same moment. A peer would then still seem slightly faster, because its last status
     // message is up to half a second old.
-    const maxMs = isStalled ? Math.min(timeoutMs, ms / minSpeedRatio) : timeoutMs
+    const maxMs = isStalled ? Math.min(timeoutMs, ms / minSpeedRatioOfFasterDisk) : timeoutMs
     const fastVoters = voters.filter((peer) => {
       if (peer === self) return (replica.diskMeter.reportedMs('log') ?? 0) < maxMs
       const peerStatus = status(peer)
@@ -231,7 +239,7 @@ export class DiskMonitor implements PeerDisks {
       !this.#canVotersSaveVotesInTime(symptom)
     )
       return
-    const writeMs = (peer: MemberId) => status(peer)?.disk?.writeMs[symptom.part] ?? hungWriteMs
+    const writeMs = (peer: MemberId) => status(peer)?.disk?.writeMs[symptom.writeKind] ?? hungWriteMs
     const [successor] = this.#votersWithFasterDisk(symptom)
       .filter((peer) => this.#canBeSuccessor(peer, symptom))
       .sort((a, b) => Number(this.isSlow(a)) - Number(this.isSlow(b)) || writeMs(a) - writeMs(b))
@@ -266,6 +274,6 @@ export class DiskMonitor implements PeerDisks {
   }
 }
 
-function slowDiskAlarm({ part, ms }: SlowDiskSymptom): string {
-  return `its disk is slow: a write of the ${part} takes ${Math.round(ms)} ms, at least ${minSpeedRatio} times as long as on another voter`
+function slowDiskAlarm({ writeKind, ms }: SlowDiskSymptom): string {
+  return `its disk is slow: a write of the ${writeKind} takes ${Math.round(ms)} ms, at least ${minSpeedRatioOfFasterDisk} times as long as on another voter`
 }

@@ -31,12 +31,12 @@ export class DuplicateProcessDetector {
   /** The last term in which this process was the leader. */
   #lastTermAsLeader = 0
   #reportCount = 0
-  #nextReportAt = 0
+  #countNextReportAt = 0
   /**
    * The non-voters that have called this node their leader although it was not, and whether each has
    * reconnected since then.
    */
-  readonly #nonVoters = new Map<MemberId, 'reported' | 'reconnected'>()
+  readonly #reportStateByNonVoter = new Map<MemberId, 'reported' | 'reconnected'>()
   /** The commit index in the last accepted report of each non-voter. */
   readonly #reportedCommitIndexes = new Map<MemberId, number>()
 
@@ -53,7 +53,7 @@ export class DuplicateProcessDetector {
 
   /** Call this when a peer has connected. */
   onConnected(peer: MemberId): void {
-    if (this.#nonVoters.has(peer)) this.#nonVoters.set(peer, 'reconnected')
+    if (this.#reportStateByNonVoter.has(peer)) this.#reportStateByNonVoter.set(peer, 'reconnected')
   }
 
   /** Call this with each status of a voter. If this node is the only voter, call it for every member. */
@@ -73,12 +73,12 @@ export class DuplicateProcessDetector {
    * report counts only if its commit index has grown, which shows that a leader has reached the non-voter.
    */
   onNonVoterStatus(peer: MemberId, report: LeaderReport & Pick<StatusMessage, 'commitIndex'>): void {
-    const reportState = this.#nonVoters.get(peer)
+    const reportState = this.#reportStateByNonVoter.get(peer)
     if (reportState === 'reported' || !this.#suggestsDuplicateProcess(report)) return
     if (report.commitIndex <= (this.#reportedCommitIndexes.get(peer) ?? -1)) return
-    const hasOtherNonVoterReported = reportState === undefined && this.#nonVoters.size > 0
+    const hasOtherNonVoterReported = reportState === undefined && this.#reportStateByNonVoter.size > 0
     if (!hasOtherNonVoterReported && !this.#countReport()) return
-    this.#nonVoters.set(peer, 'reported')
+    this.#reportStateByNonVoter.set(peer, 'reported')
     this.#reportedCommitIndexes.set(peer, report.commitIndex)
   }
 
@@ -93,8 +93,8 @@ export class DuplicateProcessDetector {
   #countReport(): boolean {
     const { self, name, clock, electionMs, onFatal } = this.#options
     const now = clock.monotonic()
-    if (now < this.#nextReportAt) return false
-    this.#nextReportAt = now + electionMs
+    if (now < this.#countNextReportAt) return false
+    this.#countNextReportAt = now + electionMs
     this.#reportCount += 1
     if (this.#reportCount === reportsToProveDuplicate)
       onFatal(new FindingError(duplicateProcessFinding(name(self))))

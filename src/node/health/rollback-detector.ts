@@ -21,7 +21,7 @@ type MemberProcess = {
   /** The highest applied index that this process has reported. */
   appliedIndex: number
   /** The highest index that the member had applied or acknowledged before its last restart. */
-  indexBeforeRestart: number
+  highestIndexBeforeRestart: number
 }
 
 export class RollbackDetector {
@@ -44,14 +44,15 @@ export class RollbackDetector {
       memberProcess.appliedIndex = Math.max(memberProcess.appliedIndex, message.lastApplied)
     if (message.type !== 'raft' || message.message.type !== 'appendRejected') return
     const { term, hintIndex } = message.message
-    if (raft.role !== 'leader' || term !== raft.term || hintIndex >= memberProcess.indexBeforeRestart) return
+    if (raft.role !== 'leader' || term !== raft.term || hintIndex >= memberProcess.highestIndexBeforeRestart)
+      return
     const id = name(from)
     logger.warn(
       { event: logEvents.memberWentBack, peer: id },
-      `The log of ${id} has gone back from entry ${memberProcess.indexBeforeRestart} to entry ${hintIndex}: its data directory is an older copy, ` +
+      `The log of ${id} has gone back from entry ${memberProcess.highestIndexBeforeRestart} to entry ${hintIndex}: its data directory is an older copy, ` +
         'or its disk has lost synced writes. It catches up now. Start a copy with --restored, because its vote can lose acknowledged writes.',
     )
-    memberProcess.indexBeforeRestart = 0
+    memberProcess.highestIndexBeforeRestart = 0
   }
 
   /** Forgets all peers that are not among `members`. */
@@ -68,11 +69,11 @@ export class RollbackDetector {
     const { raft } = this.#options
     const acknowledgedIndex = Math.min(raft.progress?.get(peer)?.matchIndex ?? 0, raft.log.commitIndex)
     // A log with a new id has acknowledged nothing yet.
-    const indexBeforeRestart =
+    const highestIndexBeforeRestart =
       previousProcess?.log.id === log.id
-        ? Math.max(previousProcess.indexBeforeRestart, previousProcess.appliedIndex, acknowledgedIndex)
+        ? Math.max(previousProcess.highestIndexBeforeRestart, previousProcess.appliedIndex, acknowledgedIndex)
         : 0
-    const memberProcess = { log, appliedIndex: 0, indexBeforeRestart }
+    const memberProcess = { log, appliedIndex: 0, highestIndexBeforeRestart }
     this.#processes.set(peer, memberProcess)
     return memberProcess
   }

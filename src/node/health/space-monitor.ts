@@ -30,7 +30,7 @@ type VoterSpace = {
   readonly withSpace: readonly MemberId[]
   /** The voters that have recently reported too little space. */
   readonly lowOnSpace: readonly MemberId[]
-  readonly voters: number
+  readonly voterCount: number
 }
 
 export class SpaceMonitor {
@@ -40,7 +40,7 @@ export class SpaceMonitor {
   #freeBytes = Number.MAX_SAFE_INTEGER
   #nextMeasurementAt = Number.NEGATIVE_INFINITY
   #pendingMeasurement: Promise<void> | undefined
-  #voterSpace: VoterSpace = { withSpace: [], lowOnSpace: [], voters: 1 }
+  #voterSpace: VoterSpace = { withSpace: [], lowOnSpace: [], voterCount: 1 }
 
   constructor(options: SpaceMonitorOptions) {
     this.#options = options
@@ -61,7 +61,7 @@ export class SpaceMonitor {
    * have reported recently.
    */
   get quorumFreeBytes(): number | undefined {
-    const { withSpace, lowOnSpace, voters } = this.#voterSpace
+    const { withSpace, lowOnSpace, voterCount } = this.#voterSpace
     const { self, status } = this.#options
     // Skip voters that have disconnected since the last tick, so that a missing status is not mistaken for a
     // full disk.
@@ -69,7 +69,7 @@ export class SpaceMonitor {
       (peer) => peer === self || status(peer) !== undefined,
     )
     const freeBytesByVoter = reportingVoters.map((peer) => this.#freeBytesOf(peer))
-    return freeBytesByVoter.sort((one, other) => other - one)[majority(voters) - 1]
+    return freeBytesByVoter.sort((one, other) => other - one)[majority(voterCount) - 1]
   }
 
   /** The alarms for an operator. */
@@ -110,10 +110,10 @@ export class SpaceMonitor {
    * cannot store entries there. A follower assumes that it has space, because the leader may still reach it.
    */
   storageFullError(isLeader: boolean): TrivetError | undefined {
-    const { withSpace, lowOnSpace, voters } = this.#voterSpace
+    const { withSpace, lowOnSpace, voterCount } = this.#voterSpace
     if (lowOnSpace.length === 0) return undefined
-    const usableVoterCount = isLeader ? withSpace.length : voters - lowOnSpace.length
-    if (usableVoterCount >= majority(voters)) return undefined
+    const usableVoterCount = isLeader ? withSpace.length : voterCount - lowOnSpace.length
+    if (usableVoterCount >= majority(voterCount)) return undefined
     const { name } = this.#options
     const freeBytesByVoter = lowOnSpace.map((peer) => this.#freeBytesOf(peer))
     const spaceDescriptions = lowOnSpace.map(
@@ -172,7 +172,7 @@ export class SpaceMonitor {
       if (detector?.isLow === true) lowOnSpace.push(peer)
       else if (detector !== undefined) withSpace.push(peer)
     }
-    return { withSpace, lowOnSpace, voters: voters.length }
+    return { withSpace, lowOnSpace, voterCount: voters.length }
   }
 
   /**

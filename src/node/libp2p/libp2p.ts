@@ -23,7 +23,7 @@ import {
 import { frameMessage } from '../wire/framing.ts'
 import { IncomingLane } from '../wire/incoming-lane.ts'
 import { type ByteStream, type Lane, laneOf, lanes } from '../wire/lanes.ts'
-import { encodeGreeting, minBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
+import { encodeGreeting, minEncodedBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { acknowledgeProbes } from './bulk-throttle.ts'
 import { frameCrypto } from './cipher.ts'
 import { type InitialPeerKey, keyProof, readHelloWithKeyProof, requestAfterProof } from './key-proof.ts'
@@ -53,7 +53,7 @@ const defaultHandshakeTimeoutMs = 5_000
  * The default timeout for dialling one address of a peer, in milliseconds. It allows several round trips on a
  * link with a delay of half a second.
  */
-const defaultAddressTimeoutMs = 3_000
+const defaultAddressDialTimeoutMs = 3_000
 const tickIntervalMs = 500
 const closeTimeoutMs = 500
 
@@ -72,9 +72,9 @@ export type Libp2pOptions = {
    */
   readonly hello: Hello
   /** How long a connection may take to authenticate its key, in milliseconds. Default: 5,000. */
-  readonly handshakeTimeout?: number
+  readonly handshakeTimeoutMs?: number
   /** How long one address of a peer is tried before the next one, in milliseconds. Default: 3,000. */
-  readonly addressTimeout?: number
+  readonly addressDialTimeoutMs?: number
   /**
    * How many non-members may be connected at once. A non-member stays connected only until it has been told
    * why it is refused. Default: 4.
@@ -87,8 +87,8 @@ export class Libp2pTransport implements Transport {
   readonly self: string
   readonly #privateKey: PrivateKey
   readonly #listenAddress: string
-  readonly #handshakeTimeout: number
-  readonly #addressTimeout: number
+  readonly #handshakeTimeoutMs: number
+  readonly #addressDialTimeoutMs: number
   readonly #links = new Map<string, PeerLink>()
   readonly #peers = new Map<string, Peer>()
   /** The address at which each peer was last reached, by peer id. */
@@ -118,8 +118,8 @@ export class Libp2pTransport implements Transport {
     this.self = options.key.peer
     this.#privateKey = options.key.privateKey
     this.#listenAddress = options.listen
-    this.#handshakeTimeout = options.handshakeTimeout ?? defaultHandshakeTimeoutMs
-    this.#addressTimeout = options.addressTimeout ?? defaultAddressTimeoutMs
+    this.#handshakeTimeoutMs = options.handshakeTimeoutMs ?? defaultHandshakeTimeoutMs
+    this.#addressDialTimeoutMs = options.addressDialTimeoutMs ?? defaultAddressDialTimeoutMs
     this.#hello = options.hello
     this.#keysFromClusterSecret = options.initialPeerKeys ?? []
     this.#gate = new PeerGate((peer) => this.#peers.has(peer), this.#refusals, options.maxNonMembers)
@@ -160,7 +160,7 @@ export class Libp2pTransport implements Transport {
     this.#tickTimer = setInterval(() => this.#tick(), tickIntervalMs)
   }
 
-  introduce(hello: Hello): void {
+  setHello(hello: Hello): void {
     this.#hello = hello
     for (const link of this.#links.values()) link.reopenStreams()
   }
@@ -189,7 +189,7 @@ export class Libp2pTransport implements Transport {
     const lane = laneOf(message)
     // Check the capacity first, so that a message that would be dropped is not encoded.
     const isQueued =
-      link?.hasCapacity(lane, minBytes(message)) === true &&
+      link?.hasCapacity(lane, minEncodedBytes(message)) === true &&
       link.send(lane, this.#encoder.encode(message, { from: this.self, to }))
     if (isQueued) this.#socketCorker.flushSoon()
     else this.#droppedMessageCount += 1
@@ -327,11 +327,11 @@ export class Libp2pTransport implements Transport {
         maxIncomingPendingConnections: 256,
         // A high limit, because all nodes of a cluster on one machine connect from the same IP address.
         inboundConnectionThreshold: 1_000,
-        inboundUpgradeTimeout: this.#handshakeTimeout,
-        inboundStreamProtocolNegotiationTimeout: this.#handshakeTimeout,
-        outboundStreamProtocolNegotiationTimeout: this.#handshakeTimeout,
+        inboundUpgradeTimeout: this.#handshakeTimeoutMs,
+        inboundStreamProtocolNegotiationTimeout: this.#handshakeTimeoutMs,
+        outboundStreamProtocolNegotiationTimeout: this.#handshakeTimeoutMs,
         connectionCloseTimeout: closeTimeoutMs,
-        addressDialTimeout: this.#addressTimeout,
+        addressDialTimeout: this.#addressDialTimeoutMs,
         // Keep the configured order of addresses. By default libp2p would try loopback and private addresses
         // last.
         addressSorter: () => 0,
@@ -366,7 +366,7 @@ export class Libp2pTransport implements Transport {
     const proof = firstKey && keyProof(firstKey, { prover: this.self, verifier: id }).toString('hex')
     const link = new PeerLink(this.self, peer, {
       hello: () => ({ ...this.#hello, proof }),
-      addressTimeoutMs: this.#addressTimeout,
+      addressDialTimeoutMs: this.#addressDialTimeoutMs,
       dial: (target, signal) => this.#dial(target, signal),
       onConnected: () => this.#handlers?.connected(id),
       onDisconnected: (why) => this.#handlers?.disconnected(id, why),
@@ -457,7 +457,7 @@ export class Libp2pTransport implements Transport {
         message: (message, hello) => {
           if (this.#links.get(from) === link) this.#handlers?.message(from, message, hello)
         },
-        progress: () => this.#handlers?.progress(from),
+        onPartialMessage: () => this.#handlers?.partialMessage(from),
         refused: (refusal) => {
           if (refusal.cause === 'empty') return
           this.#refusedStreamCount += 1
@@ -509,7 +509,8 @@ export class Libp2pTransport implements Transport {
     const onHelloBytes = readHelloWithKeyProof(
       keyProof(ownFirstKey, { prover: from, verifier: this.self }),
       (hello) => {
-        if (hello !== undefined && hello.clusterId !== this.#hello.clusterId) this.#handlers?.claimed(hello)
+        if (hello !== undefined && hello.clusterId !== this.#hello.clusterId)
+          this.#handlers?.claimedByOtherCluster(hello)
         this.#refuse(adaptedStream, from)
       },
     )

@@ -37,7 +37,7 @@ export type PeerConnection = {
 export type LinkDependencies = {
   readonly hello: () => Hello
   /** How long one address of a peer is tried, in milliseconds. */
-  readonly addressTimeoutMs: number
+  readonly addressDialTimeoutMs: number
   /** Dials the peer. Resolves when a connection is open and has been passed to `addConnection`. */
   readonly dial: (peer: Peer, signal: AbortSignal) => Promise<void>
   readonly onConnected: () => void
@@ -59,7 +59,7 @@ const duplicateConnectionGraceMs = 3_000
 /** A connection that has lasted this long counts as stable, and resets the redial backoff. */
 const stableAfterMs = 5_000
 
-type ConnectionRecord = { readonly since: number; closedByUs: boolean }
+type ConnectionRecord = { readonly openedAt: number; closedByUs: boolean }
 
 export class PeerLink {
   readonly #self: string
@@ -87,7 +87,7 @@ export class PeerLink {
    * The time of the last handshake with any node at the peer's address, even a node with the wrong key. It is
    * reset to 0 when a dial gets no response.
    */
-  #reachableAt = 0
+  #lastReachableAt = 0
   #peerIncarnation = 0
   #isClosed = false
 
@@ -99,7 +99,7 @@ export class PeerLink {
     this.#redial = new Redial({
       dial: (signal) => this.#dial(signal),
       // Allow enough time to try every address.
-      dialTimeoutMs: () => deps.addressTimeoutMs * this.#peer.addresses.length,
+      dialTimeoutMs: () => deps.addressDialTimeoutMs * this.#peer.addresses.length,
       needsConnection: () =>
         !this.#isClosed && this.#peer.addresses.length > 0 && this.#preferredConnection() === undefined,
       letsPeerDialFirst: self > peer.peer,
@@ -156,12 +156,12 @@ export class PeerLink {
    * peer's key, even if it is refused afterwards, and when the address responds with another key.
    */
   markReachable(): void {
-    this.#reachableAt = performance.now()
+    this.#lastReachableAt = performance.now()
   }
 
   /** Whether the last dial of the peer got a response, or the peer has dialled this node since. */
   get isReachable(): boolean {
-    return this.#reachableAt > 0
+    return this.#lastReachableAt > 0
   }
 
   /** Resolves with an open connection. If there is none, it dials at once, and rejects if that fails. */
@@ -183,7 +183,7 @@ export class PeerLink {
       connection.close('at once')
       return
     }
-    this.#connections.set(connection, { since: performance.now(), closedByUs: false })
+    this.#connections.set(connection, { openedAt: performance.now(), closedByUs: false })
     this.#redial.onConnected()
     this.#chooseConnection()
   }
@@ -243,10 +243,11 @@ export class PeerLink {
     const now = performance.now()
     this.#lanes.control.sendKeepAlive(keepAliveIntervalMs)
     const chosenAt = this.#connectionChosenAt
-    for (const [connection, { since }] of this.#connections) {
-      if (now - since > stableAfterMs) this.#redial.resetBackoff()
+    for (const [connection, { openedAt }] of this.#connections) {
+      if (now - openedAt > stableAfterMs) this.#redial.resetBackoff()
       const isUnclosedDuplicateConnection =
-        connection !== this.#currentConnection && now - Math.max(since, chosenAt) > duplicateConnectionGraceMs
+        connection !== this.#currentConnection &&
+        now - Math.max(openedAt, chosenAt) > duplicateConnectionGraceMs
       if (isUnclosedDuplicateConnection) this.#closeConnection(connection, 'at once')
     }
     if (!this.#areLanesOpen || this.#currentConnection === undefined) return
@@ -269,7 +270,7 @@ export class PeerLink {
     try {
       await this.#deps.dial(this.#peer, signal)
     } catch (error) {
-      if (this.#reachableAt < dialStartedAt) this.#reachableAt = 0
+      if (this.#lastReachableAt < dialStartedAt) this.#lastReachableAt = 0
       throw error
     }
   }

@@ -16,7 +16,7 @@ const refusedBackoffMs = { min: 5_000, max: 30_000 }
  * first dial. The other node then dials first, so they seldom dial at the same time.
  */
 const firstDialDelayOfHigherIdMs = { min: 60, max: 120 }
-const firstDelayMs = { min: 0, max: 20 }
+const firstDialDelayMs = { min: 0, max: 20 }
 
 export type RedialDependencies = {
   /** Resolves when a connection is open. */
@@ -98,7 +98,7 @@ export class Redial {
         ? { min: this.#currentBackoffMs() / 2, max: this.#currentBackoffMs() }
         : this.#deps.letsPeerDialFirst
           ? firstDialDelayOfHigherIdMs
-          : firstDelayMs
+          : firstDialDelayMs
     return min + Math.random() * (max - min)
   }
 

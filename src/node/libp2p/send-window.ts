@@ -33,7 +33,7 @@ const unusedWindowTtlMs = 60_000
 type Probe = {
   readonly sentAt: number
   /** The bytes between the previous probe and this one. */
-  readonly bytes: number
+  readonly bytesSincePreviousProbe: number
   /** The bytes in flight and the size of the window when the probe was sent. */
   readonly inFlightBytes: number
   readonly windowSizeBytes: number
@@ -102,7 +102,7 @@ export class SendWindow {
   onAcknowledgement({ peerTime, now }: { readonly peerTime: number; readonly now: number }): boolean {
     const probe = this.#pendingProbes.shift()
     if (probe === undefined || !Number.isFinite(peerTime)) return false
-    this.#inFlightBytes -= probe.bytes
+    this.#inFlightBytes -= probe.bytesSincePreviousProbe
     const oneWayMs = peerTime - probe.sentAt
     const roundTripMs = Math.max(now - probe.sentAt, 0.01)
     if (probe.measuresBaseDelay) {
@@ -147,7 +147,7 @@ export class SendWindow {
   #startProbe(sentAt: number, { measuresBaseDelay }: { readonly measuresBaseDelay: boolean }): void {
     this.#pendingProbes.push({
       sentAt,
-      bytes: this.#bytesSinceProbe,
+      bytesSincePreviousProbe: this.#bytesSinceProbe,
       inFlightBytes: this.#inFlightBytes,
       windowSizeBytes: this.#sizeBytes,
       measuresBaseDelay,

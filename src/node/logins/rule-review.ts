@@ -17,13 +17,13 @@ type ReviewOptions = {
   readonly logger: Pick<Logger, 'warn'>
 }
 
-type Rule = Pick<LoginRequest, 'minter' | 'forget' | 'share'>
+type ReviewedLoginRule = Pick<LoginRequest, 'minter' | 'forget' | 'share'>
 
-type Review = Pick<Rule, 'forget' | 'share'> & {
+type LoginRuleReview = Pick<ReviewedLoginRule, 'forget' | 'share'> & {
   readonly startedAt: number
   isRunning: boolean
   /** The warnings about the rule that were already logged, so that they are not repeated. */
-  warnings: readonly string[]
+  loggedWarnings: readonly string[]
 }
 
 /**
@@ -43,7 +43,7 @@ const maxBatchGrantBytes = 1024 * 1024
 export class LoginRuleReviewer {
   readonly #options: ReviewOptions
   /** The last review of each rule, by the rule's name. */
-  readonly #reviews = new Map<string, Review>()
+  readonly #reviews = new Map<string, LoginRuleReview>()
 
   constructor(options: ReviewOptions) {
     this.#options = options
@@ -53,7 +53,7 @@ export class LoginRuleReviewer {
    * Starts a review of the rule's tokens in the background, if one is due. `minterHash` is the hash of the
    * service token that creates those tokens.
    */
-  start({ minter, forget, share }: Rule, minterHash: string): void {
+  start({ minter, forget, share }: ReviewedLoginRule, minterHash: string): void {
     const now = this.#options.clock.monotonic()
     const lastReview = this.#reviews.get(minter)
     const isSameRule = lastReview !== undefined && lastReview.forget === forget && lastReview.share === share
@@ -63,7 +63,7 @@ export class LoginRuleReviewer {
       share,
       startedAt: now,
       isRunning: true,
-      warnings: isSameRule ? lastReview.warnings : [],
+      loggedWarnings: isSameRule ? lastReview.loggedWarnings : [],
     }
     this.#reviews.set(minter, review)
     this.#runReview(minter, minterHash, review)
@@ -79,7 +79,7 @@ export class LoginRuleReviewer {
       })
   }
 
-  async #runReview(minter: string, minterHash: string, review: Review): Promise<void> {
+  async #runReview(minter: string, minterHash: string, review: LoginRuleReview): Promise<void> {
     const { node, clock, logger } = this.#options
     const { forget, share } = review
     const tokens = node.state.loginsOf(minter)
@@ -97,8 +97,8 @@ export class LoginRuleReviewer {
     if (!isUpgraded && longLivedTokens.length > 0) warnings.push(forgetNeedsUpgradeWarning(minter))
     if (isUpgraded && tokens.some(hasDifferentShareSetting)) warnings.push(differentSharesWarning(minter))
     for (const warning of warnings)
-      if (!review.warnings.includes(warning)) logger.warn({ rule: minter }, warning)
-    review.warnings = warnings
+      if (!review.loggedWarnings.includes(warning)) logger.warn({ rule: minter }, warning)
+    review.loggedWarnings = warnings
 
     if (!isUpgraded || forget === undefined) return
     for (const names of batchesOf(longLivedTokens)) {

@@ -25,10 +25,10 @@ const maxExpiredPerCommand = 1000
 
 /**
  * Under heavy writes, a round proposes extra `expire` commands after the first. This limits their total size
- * in bytes. Each expired record counts as its key plus `bytesPerRecord`.
+ * in bytes. Each expired record counts as its key plus `overheadBytesPerExpiredRecord`.
  */
 const maxExtraCommandBytes = 8 * 1024 * 1024
-const bytesPerRecord = 16
+const overheadBytesPerExpiredRecord = 16
 
 type ExpiryOptions = LeaderTaskOptions & { readonly replica: ReplicaForExpiry }
 
@@ -91,7 +91,10 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
         if (!this.isLeader) return
         yield { type: 'expire', records: page, tokens: [] }
         extraRecordCount += page.length
-        extraCommandBytes += page.reduce((sum, { key }) => sum + key.length + bytesPerRecord, 0)
+        extraCommandBytes += page.reduce(
+          (sum, { key }) => sum + key.length + overheadBytesPerExpiredRecord,
+          0,
+        )
         if (extraRecordCount >= ttlWriteCount || extraCommandBytes >= maxExtraCommandBytes) break
       }
     }

@@ -47,13 +47,13 @@ const minBudgetBytes = 4 * MiB
  * The leader raises the histories' growth budget at most once in this many milliseconds. The delay lets the
  * voters' reports of free space catch up with the bytes already written.
  */
-const refillIntervalMs = 10_000
+const budgetRefillIntervalMs = 10_000
 
 /**
  * The histories' growth budget is not updated while it is within this fraction of its target, so that an idle
  * cluster proposes no commands.
  */
-const budgetTolerance = 1 / 4
+const budgetToleranceFraction = 1 / 4
 
 export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
   #nextRefillAt = 0
@@ -79,16 +79,16 @@ export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
     try {
       await this.propose({ type: 'limitHistory', budgetBytes })
     } finally {
-      this.#nextRefillAt = clock.monotonic() + refillIntervalMs
+      this.#nextRefillAt = clock.monotonic() + budgetRefillIntervalMs
     }
   }
 
   #needsUpdate(targetBytes: number | undefined, currentBudgetBytes: number | undefined): boolean {
     if (targetBytes === undefined || currentBudgetBytes === undefined)
       return targetBytes !== currentBudgetBytes
-    if (currentBudgetBytes > targetBytes * (1 + budgetTolerance)) return true
+    if (currentBudgetBytes > targetBytes * (1 + budgetToleranceFraction)) return true
     return (
-      currentBudgetBytes < targetBytes * (1 - budgetTolerance) &&
+      currentBudgetBytes < targetBytes * (1 - budgetToleranceFraction) &&
       this.options.clock.monotonic() >= this.#nextRefillAt
     )
   }
@@ -96,7 +96,7 @@ export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
 
 function historyBudgetFor(freeBytes: number, currentBudgetBytes: number | undefined): number | undefined {
   const freeBytesForUnlimitedHistory =
-    spaceThresholds.ample * (currentBudgetBytes === undefined ? 1 : 1 + budgetTolerance)
+    spaceThresholds.ample * (currentBudgetBytes === undefined ? 1 : 1 + budgetToleranceFraction)
   return freeBytes < freeBytesForUnlimitedHistory
     ? Math.max(minBudgetBytes, Math.floor((freeBytes - minFreeBytes) * historyFractionOfFreeSpace))
     : undefined

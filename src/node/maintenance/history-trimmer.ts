@@ -64,7 +64,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     // Decide what is too old by one fixed time for the whole round. With a moving time, steady writes would
     // always leave something to trim, and the round would not end.
     const time = replica.logTime()
-    const maxBytes = this.#nextSizeLimit()
+    const maxBytes = this.#nextMaxHistoryBytes()
     while (this.isLeader && clock.monotonic() - startedAt < proposalTimeoutMs) {
       const stores = this.#storesToTrim(
         replica.machine?.garbage.histories.storesDueForTrim(time, maxBytes) ?? [],
@@ -111,7 +111,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
    * Returns a size limit in bytes for every store's history in this round, in addition to the store's own
    * limits. The limit is practically infinite unless the disks are full.
    */
-  #nextSizeLimit(): number {
+  #nextMaxHistoryBytes(): number {
     const { replica, areDisksFull, clock, logger } = this.options
     if (!areDisksFull() || clock.monotonic() < this.#nextHistoryShrinkAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = historyShrinkOnFullDisk

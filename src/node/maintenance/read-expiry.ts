@@ -31,7 +31,7 @@ export type ExpiryBeforeReadsOptions = {
 }
 
 /** The longest time that a read waits for the log time to advance, in milliseconds. */
-const timeoutMs = 1000
+const maxReadWaitMs = 1000
 
 /** The maximum number of records in one `expire` command. */
 const maxExpiredPerCommand = 1000
@@ -70,7 +70,7 @@ export class ExpiryBeforeReads {
     for (let attempt = 0; attempt < 2 && isLogTimeBehind(replica); attempt++) {
       this.#pendingLogTimeAdvance ??= this.#proposeExpire(
         { type: 'expire', records: [], tokens: [] },
-        clock.monotonic() + timeoutMs,
+        clock.monotonic() + maxReadWaitMs,
       ).finally(() => {
         this.#pendingLogTimeAdvance = undefined
       })
@@ -88,7 +88,7 @@ export class ExpiryBeforeReads {
     if (machine === undefined) return
     if (machine.garbage.hasExpiredLease(leaderTime)) await this.advanceLogTimeTo(leaderTime)
     for (
-      const giveUpAt = Math.min(deadline, clock.monotonic() + timeoutMs);
+      const giveUpAt = Math.min(deadline, clock.monotonic() + maxReadWaitMs);
       clock.monotonic() < giveUpAt && signal?.aborted !== true;
     ) {
       const { records } = await machine.garbage.findExpiredItems(leaderTime, maxExpiredPerCommand)

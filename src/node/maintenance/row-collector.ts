@@ -26,13 +26,13 @@ type DeletedRowCollectorOptions = LeaderTaskOptions<CommandResult> & {
 }
 
 /** About how long it takes to apply one command that removes deleted rows, in milliseconds. */
-const removalStepApplyMs = 10
+const removalCommandApplyMs = 10
 
 /**
  * At most this many commands that remove deleted rows are pending at once, because a client's write may have
  * to wait for all of them.
  */
-const maxRemovalStepsInLog = 32
+const maxPendingRemovalCommands = 32
 
 /** The longest pause between two commands that remove deleted rows while a member lags, in milliseconds. */
 const maxThrottleMs = 500
@@ -47,25 +47,28 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
    * no rows changes nothing, so a few extra commands do no harm.
    */
   protected async runRound(): Promise<void> {
-    const pendingSteps: Promise<CommandResult>[] = []
+    const pendingRemovals: Promise<CommandResult>[] = []
     // The shortest commit time so far estimates the network round trip. A slower commit would overestimate
     // it, because that commit has also waited for other writes.
     let fastestCommitMs = Number.POSITIVE_INFINITY
-    let maxPendingSteps = 1
+    let maxPendingRemovals = 1
     for (;;) {
       if (this.#nextRemovalCommand() !== undefined)
         await this.options.replica.machine?.garbage.awaitBacklogCapacity()
-      const step = this.#nextRemovalCommand()
-      while (step !== undefined && pendingSteps.length < maxPendingSteps) {
-        const stepResult = this.propose(step)
-        stepResult.catch(() => 'it is awaited below, unless an earlier step has ended the round')
-        pendingSteps.push(stepResult)
+      const removalCommand = this.#nextRemovalCommand()
+      while (removalCommand !== undefined && pendingRemovals.length < maxPendingRemovals) {
+        const removalResult = this.propose(removalCommand)
+        removalResult.catch(() => 'it is awaited below, unless an earlier step has ended the round')
+        pendingRemovals.push(removalResult)
       }
-      const result = await pendingSteps.shift()
+      const result = await pendingRemovals.shift()
       if (result === undefined) return
       fastestCommitMs = Math.min(fastestCommitMs, result.timing.quorum)
-      maxPendingSteps = Math.min(1 + Math.floor(fastestCommitMs / removalStepApplyMs), maxRemovalStepsInLog)
-      await this.#throttle(result, maxPendingSteps)
+      maxPendingRemovals = Math.min(
+        1 + Math.floor(fastestCommitMs / removalCommandApplyMs),
+        maxPendingRemovalCommands,
+      )
+      await this.#throttle(result, maxPendingRemovals)
     }
   }
 
@@ -85,8 +88,9 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
    * Pauses the removal of rows while a member lags. Otherwise removal steps would pile up at that member, and
    * its clients would have to wait for all of them.
    */
-  async #throttle({ timing }: CommandResult, maxPendingSteps: number): Promise<void> {
+  async #throttle({ timing }: CommandResult, maxPendingRemovals: number): Promise<void> {
     const { clock, clusterView } = this.options
-    if (clusterView.maxLag > maxPendingSteps + 1) await clock.sleep(Math.min(2 * timing.apply, maxThrottleMs))
+    if (clusterView.maxLag > maxPendingRemovals + 1)
+      await clock.sleep(Math.min(2 * timing.apply, maxThrottleMs))
   }
 }

@@ -24,8 +24,8 @@ import {
   type ConfigurationChangePlan,
   commonCommandVersion,
   composeConfiguration,
-  logRecordAt,
   type RequestedChange,
+  recordedLogIdentityAt,
 } from '../model/membership.ts'
 import type { StatusMessage } from '../transport.ts'
 
@@ -121,7 +121,7 @@ export class AutomaticMembershipChanger {
       // to report whether it has lost its log.
       if (member.log === undefined ? rebuilding !== undefined : !isRecordedLog(member, log)) return member
       restartedIds.push(member.id)
-      return { ...member, log: logRecordAt(replica.raft.log.lastIndex + 1, log) }
+      return { ...member, log: recordedLogIdentityAt(replica.raft.log.lastIndex + 1, log) }
     })
     this.#hasUnrecordedRestart = restartedIds.length > 0
     if (!this.#hasUnrecordedRestart) return
@@ -244,7 +244,9 @@ export class AutomaticMembershipChanger {
     if (rebuilding === undefined) return undefined
     if (log !== undefined && this.#usesLogIdentities) {
       const index = this.#deps.replica.raft.log.lastIndex + 1
-      return log.id === member.log?.id ? undefined : { type: 'demote', peer, log: logRecordAt(index, log) }
+      return log.id === member.log?.id
+        ? undefined
+        : { type: 'demote', peer, log: recordedLogIdentityAt(index, log) }
     }
     // The configuration records no log ids, so demote the member by the number of its process start, as older
     // versions do. The exception is a member that reports `identifiedByLogId`. Its cluster has switched to
@@ -364,7 +366,7 @@ export class CatchUpTracker {
    */
   readonly logId: string | number
   readonly #maxRoundMs: number
-  #roundEndIndex: number | undefined
+  #catchUpRoundEndIndex: number | undefined
   #roundStartedAt = 0
   /** The log index at which the learner first finished a replication round within an election timeout. */
   #caughtUpIndex: number | undefined
@@ -375,12 +377,12 @@ export class CatchUpTracker {
   }
 
   check({ now, matchIndex, lastIndex }: LearnerProgress): void {
-    if (this.#roundEndIndex !== undefined) {
+    if (this.#catchUpRoundEndIndex !== undefined) {
       if (now - this.#roundStartedAt >= this.#maxRoundMs) this.#caughtUpIndex = undefined
-      if (matchIndex < this.#roundEndIndex) return
-      if (now - this.#roundStartedAt < this.#maxRoundMs) this.#caughtUpIndex ??= this.#roundEndIndex
+      if (matchIndex < this.#catchUpRoundEndIndex) return
+      if (now - this.#roundStartedAt < this.#maxRoundMs) this.#caughtUpIndex ??= this.#catchUpRoundEndIndex
     }
-    this.#roundEndIndex = lastIndex
+    this.#catchUpRoundEndIndex = lastIndex
     this.#roundStartedAt = now
   }
 

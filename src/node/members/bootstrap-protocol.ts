@@ -76,9 +76,9 @@ export type BootstrapOptions = {
    * Returns the data that the node `joiningPeer` needs to join this node's cluster; undefined while this node
    * has not started Raft.
    */
-  readonly membership: (joiningPeer: MemberId) => Membership | undefined
+  readonly membershipForJoin: (joiningPeer: MemberId) => Membership | undefined
   /** Error messages that prevent this node from bootstrapping a cluster. */
-  readonly errors: readonly string[]
+  readonly bootstrapErrors: readonly string[]
   /**
    * Creates a bootstrap record with a random cluster id, for the nodes `ids` at the time `now`. All these
    * nodes understand the command `version`.
@@ -90,7 +90,7 @@ export type BootstrapOptions = {
    * part in elections from now on.
    */
   readonly storeRecord: (bootstrapRecord: BootstrapRecord) => Promise<void>
-  readonly begin: () => Promise<void>
+  readonly allowElections: () => Promise<void>
   /** Records durably that this node is a learner of an existing cluster with this configuration. */
   readonly join: (membership: Membership) => Promise<void>
   readonly request: (peer: MemberId, request: PeerRequest) => Promise<PeerResponse>
@@ -259,7 +259,7 @@ export type BootstrapRequest = Extract<PeerRequest, { type: 'whoAreYou' | 'found
 export async function handleBootstrapRequest(
   options: Pick<
     BootstrapOptions,
-    'own' | 'version' | 'bootstrapState' | 'membership' | 'storeRecord' | 'begin' | 'clock'
+    'own' | 'version' | 'bootstrapState' | 'membershipForJoin' | 'storeRecord' | 'allowElections' | 'clock'
   >,
   request: BootstrapRequest,
   from: MemberId,
@@ -284,7 +284,7 @@ export async function handleBootstrapRequest(
         }
       const { bootstrapRecord, begun } = bootstrapState
       const response = { type: 'identity', id, clusterId: bootstrapRecord.clusterId, begun } as const
-      const membership = options.membership(from)
+      const membership = options.membershipForJoin(from)
       const isMember = membership?.configuration.members.some(({ peer }) => peer === from)
       return membership !== undefined && isMember === true
         ? { ...response, membership: encodeMembership(membership) }
@@ -312,7 +312,7 @@ export async function handleBootstrapRequest(
       ) {
         return { type: 'refused', reason: `${id} does not know cluster ${request.clusterId}` }
       }
-      if (!bootstrapState.begun) await options.begin()
+      if (!bootstrapState.begun) await options.allowElections()
       return { type: 'done' }
     default:
       return request satisfies never
@@ -451,7 +451,7 @@ async function takeStepAsEmptyNode(
         (peerResult.type === 'refuses' && peerResult.hasCluster),
     )
     if (!options.hasDerivedKey)
-      return { type: 'not-member', nodes: runningIds, isCertain: isRefusedByExistingCluster }
+      return { type: 'not-member', nodes: runningIds, doNodesHaveCluster: isRefusedByExistingCluster }
     return isRefusedByExistingCluster
       ? requireNewPeerKey(options)
       : { type: 'files-differ', nodes: runningIds }
@@ -477,11 +477,11 @@ async function takeStepAsEmptyNode(
     }
   }
   // Report configuration errors at once, without waiting for the other nodes to start.
-  if (options.errors.length > 0) {
+  if (options.bootstrapErrors.length > 0) {
     const reason =
       'This node must bootstrap a new cluster, which takes its first members, stores and tokens from the configuration, ' +
       "including each token's secret: correct the errors above, and start the node again."
-    throw new Error([...options.errors, reason].join('\n'))
+    throw new Error([...options.bootstrapErrors, reason].join('\n'))
   }
   // A peer already has a bootstrap record, so an earlier bootstrap was interrupted. Do not start another
   // bootstrap. A node that is absent now may have finished the earlier one, and may have accepted writes.
@@ -553,7 +553,7 @@ async function finishBootstrap(
         peerResult.type === 'knows' && peerResult.begun && peerResult.clusterId === clusterId,
     )
   ) {
-    await options.begin()
+    await options.allowElections()
     return undefined
   }
   const initiator = bootstrapRecord.configuration.members[0]
@@ -588,7 +588,7 @@ async function finishBootstrap(
       }
     }
   }
-  await options.begin()
+  await options.allowElections()
   // Tell the other nodes to start Raft. Failures are harmless, because a node that misses this request finds
   // out at its next poll.
   await Promise.allSettled(

@@ -21,7 +21,10 @@ type MemberRequestDependencies = Pick<NodeContext, 'self' | 'clock'> & {
   readonly leader: () => MemberId | undefined
   readonly configuration: Configuration
   /** Executes the change on this node, if it is the leader. */
-  readonly change: (requestedChange: RequestedChange, options: ChangeAttempt) => Promise<ChangeResponse>
+  readonly changeAsLeader: (
+    requestedChange: RequestedChange,
+    options: ChangeAttempt,
+  ) => Promise<ChangeResponse>
   readonly request: (peer: MemberId, request: PeerRequest, signal: AbortSignal) => Promise<PeerResponse>
   /** Resolves at the next change of role, term or leader, or after `ms`. */
   readonly waitForStatusChange: (ms: number) => Promise<void>
@@ -55,7 +58,7 @@ export async function requestChange(
     }
     const response =
       leader === deps.self
-        ? await deps.change(requestedChange, { again: isRetry, deadline })
+        ? await deps.changeAsLeader(requestedChange, { again: isRetry, deadline })
         : await forwardToLeader(
             leader,
             { wish: encodeChange(requestedChange), again: isRetry, timeoutMs: Math.floor(remainingMs) },

@@ -49,7 +49,7 @@ export type MemberRequest = Extract<PeerRequest, { type: 'changeMembers' | 'drai
  * refuses new requests. It serves again if it was not removed by then. `finishing` is how long it waits
  * for its pending requests.
  */
-const drainMs = { closed: 5000, finishing: 2000 } as const
+const drainTimeoutsMs = { closed: 5000, finishing: 2000 } as const
 
 /**
  * How long a node stops serving after a member of another cluster has claimed it, in milliseconds. Such a
@@ -159,7 +159,7 @@ export class Members {
    * Returns the data that the node `joiningPeer` needs to join; undefined while this node has not started
    * Raft.
    */
-  membership(joiningPeer: MemberId): Membership | undefined {
+  membershipForJoin(joiningPeer: MemberId): Membership | undefined {
     const bootstrapState = this.#deps.bootstrapState()
     if (this.#replica === undefined || bootstrapState.type !== 'bootstrapped') return undefined
     const reportedIncarnation = this.#incarnations.get(joiningPeer) ?? 0
@@ -256,7 +256,7 @@ export class Members {
    */
   configurationChanged(): void {
     this.#rollbackDetector?.forgetNonMembers(this.currentMembers)
-    this.#peerConfigurations.retain(
+    this.#peerConfigurations.forgetOutdated(
       this.#committedMembers,
       new Set(this.#allowedMembers.map(({ peer }) => peer)),
     )
@@ -299,7 +299,7 @@ export class Members {
   onStatus(from: MemberId, status: StatusMessage, incarnation: number): void {
     this.#incarnations.set(from, Math.max(incarnation, this.#incarnations.get(from) ?? 0))
     const committedConfiguration = this.#committedMembers
-    const isPeerBehind = this.#peerConfigurations.recordIndex(
+    const isPeerBehind = this.#peerConfigurations.recordConfigurationIndex(
       status.configurationIndex,
       committedConfiguration.index,
     )
@@ -357,7 +357,7 @@ export class Members {
     if (bootstrapState.type !== 'bootstrapped') return
     const { stores, configuration } = bootstrapState.bootstrapRecord
     if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#deps.self)) return
-    const claim = { type: 'claimed', by: id, clusterId: clusterId ?? '' } as const
+    const claim = { type: 'claimed', claimingMemberId: id, clusterId: clusterId ?? '' } as const
     this.#claimByEarlierCluster = {
       claim,
       expiresAt: this.#deps.clock.monotonic() + claimByOtherClusterTtlMs,
@@ -414,7 +414,7 @@ export class Members {
       ...this.#deps,
       leader: () => this.#replica?.raft.leader,
       configuration: { members: this.newestKnownMembers },
-      change: (wanted, how) => this.#changeAsLeader(wanted, how),
+      changeAsLeader: (wanted, how) => this.#changeAsLeader(wanted, how),
       request: (peer, request, signal) => transport.request(peer, request, { signal }),
     })
     // Wait briefly, so that the next request to this node sees the change. The wait is bounded because a
@@ -450,7 +450,7 @@ export class Members {
     const { transport, clock, logger } = this.#deps
     if (peer === this.#deps.self) return this.#drain()
     if (!transport.isConnected(peer)) return
-    const signal = clock.timeout(drainMs.finishing + 500)
+    const signal = clock.timeout(drainTimeoutsMs.finishing + 500)
     try {
       await transport.request(peer, { type: 'drain' }, { signal })
     } catch (error) {
@@ -463,8 +463,8 @@ export class Members {
    */
   async #drain(): Promise<void> {
     const { clock, waitForStatusChange } = this.#deps
-    this.#drainingUntil = clock.monotonic() + drainMs.closed
-    const waitUntil = clock.monotonic() + drainMs.finishing
+    this.#drainingUntil = clock.monotonic() + drainTimeoutsMs.closed
+    const waitUntil = clock.monotonic() + drainTimeoutsMs.finishing
     const isBusy = () => {
       const waiting = this.#replica?.waitingRequests
       return waiting !== undefined && waiting.commands + waiting.reads > 0

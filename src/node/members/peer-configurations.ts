@@ -17,7 +17,7 @@ export class PeerConfigurations {
   /** The members that say that this node does not belong to the cluster. */
   readonly #refusingPeers = new Set<MemberId>()
   /** The highest configuration index that any peer has reported; negative until a peer has reported one. */
-  #highestIndex = -1
+  #highestConfigurationIndex = -1
 
   constructor(self: MemberId) {
     this.#self = self
@@ -27,8 +27,8 @@ export class PeerConfigurations {
    * Records the configuration index in a peer's status. Returns true if it is below this node's index
    * `ownIndex`, so that this node should send the peer its members.
    */
-  recordIndex(index: number, ownIndex: number): boolean {
-    this.#highestIndex = Math.max(this.#highestIndex, index)
+  recordConfigurationIndex(index: number, ownIndex: number): boolean {
+    this.#highestConfigurationIndex = Math.max(this.#highestConfigurationIndex, index)
     return index < ownIndex
   }
 
@@ -37,7 +37,7 @@ export class PeerConfigurations {
    * announcement.
    */
   recordAnnouncement(from: MemberId, announcement: MembersAtIndex): boolean {
-    this.#highestIndex = Math.max(this.#highestIndex, announcement.index)
+    this.#highestConfigurationIndex = Math.max(this.#highestConfigurationIndex, announcement.index)
     const previousAnnouncement = this.#announcements.get(from)
     if (previousAnnouncement !== undefined && previousAnnouncement.index >= announcement.index) return false
     this.#announcements.set(from, announcement)
@@ -57,7 +57,7 @@ export class PeerConfigurations {
    * Forgets announced configurations that are no newer than `ownConfiguration`, this node's configuration.
    * Also forgets all data from peers that are not in `allowedPeers`.
    */
-  retain(ownConfiguration: MembersAtIndex, allowedPeers: ReadonlySet<MemberId>): void {
+  forgetOutdated(ownConfiguration: MembersAtIndex, allowedPeers: ReadonlySet<MemberId>): void {
     for (const [peer, { index }] of this.#announcements) {
       if (index <= ownConfiguration.index || !allowedPeers.has(peer)) this.#announcements.delete(peer)
     }
@@ -88,8 +88,8 @@ export class PeerConfigurations {
   isRemoved(ownConfiguration: MembersAtIndex): boolean {
     const { index, members } = this.newest(ownConfiguration)
     return (
-      this.#highestIndex >= 0 &&
-      index >= this.#highestIndex &&
+      this.#highestConfigurationIndex >= 0 &&
+      index >= this.#highestConfigurationIndex &&
       !members.some(({ peer }) => peer === this.#self)
     )
   }

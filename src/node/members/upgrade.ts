@@ -12,7 +12,7 @@ import type { Member, MemberId } from '../../raft/types.ts'
 import { commandVersion, previousCommandVersion } from '../../store/model/features.ts'
 import type { NodeSettings } from '../config/settings.ts'
 import { commonCommandVersion } from '../model/membership.ts'
-import { maxNewKeys } from '../model/peer-messages.ts'
+import { maxNewConfigKeysInStatus } from '../model/peer-messages.ts'
 import type { StatusMessage } from '../transport.ts'
 
 /** The facts that one node knows about the members' command versions. */
@@ -50,7 +50,7 @@ export function upgradeStatus(
   return {
     commandVersion: announcedVersion(settings, versionInUse),
     ...(settings.holdUpgrade === true && { holdUpgrade: true }),
-    ...(newKeys.length > 0 && { newKeys: newKeys.slice(0, maxNewKeys) }),
+    ...(newKeys.length > 0 && { newKeys: newKeys.slice(0, maxNewConfigKeysInStatus) }),
   }
 }
 

@@ -224,7 +224,10 @@ const minAssignedIncarnation = 2 ** 40
  * Returns the record by which the configuration at `index` identifies a member's log and the latest process
  * start on that log.
  */
-export function logRecordAt(index: number, { id, starts, nonces }: LogIdentity): RecordedLogIdentity {
+export function recordedLogIdentityAt(
+  index: number,
+  { id, starts, nonces }: LogIdentity,
+): RecordedLogIdentity {
   return { id, start: starts, nonce: nonces[0] ?? 0, boot: minAssignedIncarnation + index }
 }
 

@@ -100,10 +100,10 @@ const diskReport = closedObject({
 })
 
 /** The most names of `cluster.yml` settings that a status message lists in `newKeys`. */
-export const maxNewKeys = 16
+export const maxNewConfigKeysInStatus = 16
 
 /** A status message omits the path of the data directory if it has more characters than this. */
-export const maxDataPath = 512
+export const maxDataPathLength = 512
 
 /** The status that a node sends to all connected nodes, about twice a second. */
 export const statusShape = closedObject({
@@ -137,7 +137,7 @@ export const statusShape = closedObject({
    * The settings in the sender's `cluster.yml` that the previous release would reject. Sent only until the
    * upgrade has finished.
    */
-  newKeys: Type.Optional(Type.Array(shortText, { maxItems: maxNewKeys })),
+  newKeys: Type.Optional(Type.Array(shortText, { maxItems: maxNewConfigKeysInStatus })),
   /** The index of the last configuration that the sender knows to be committed. */
   configurationIndex: uint53,
   /** The identity of the sender's log. Missing if the sender predates command version 9. */
@@ -170,7 +170,7 @@ export const statusShape = closedObject({
   /** True if the sender's state is corrupt or missing. */
   stateless: Type.Optional(Type.Literal(true)),
   /** The path of the sender's data directory, for the shell commands that the diagnosis prints. */
-  data: Type.Optional(Type.String({ maxLength: maxDataPath })),
+  data: Type.Optional(Type.String({ maxLength: maxDataPathLength })),
   /**
    * The latest digest (a checksum of the sender's whole state) that was taken at a regular log index, with
    * that index.
@@ -292,7 +292,7 @@ const bootstrapRecord = closedObject({
 const rowKey = Type.String({ maxLength: 4_352 })
 
 /** A `readAhead` request prefetches at most this many ranges of a command. */
-export const maxRangesAhead = 32
+export const maxPrefetchedRanges = 32
 
 const fileName = Type.String({ pattern: fileNamePattern })
 
@@ -333,7 +333,7 @@ export const requestShape = Type.Union([
    * it has read the rows (`store/apply/read-ahead.ts`). Sent only from command version 9 on.
    */
   taggedObject('readAhead', {
-    ranges: Type.Array(closedObject({ from: rowKey, to: rowKey }), { maxItems: maxRangesAhead }),
+    ranges: Type.Array(closedObject({ from: rowKey, to: rowKey }), { maxItems: maxPrefetchedRanges }),
   }),
   /**
    * Asks the receiver to take a snapshot of its current state, and to keep it for the requests that follow.

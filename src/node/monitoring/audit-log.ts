@@ -59,7 +59,7 @@ export class AuditLog implements AuditApi {
   /**
    * How many audit lines each account has caused in the current second, by the timestamps of the log entries.
    */
-  readonly #linesByAccount = new Map<string, number>()
+  readonly #lineCountByAuditAccount = new Map<string, number>()
   #currentSecond = 0
 
   constructor(options: AuditLogOptions) {
@@ -111,10 +111,10 @@ export class AuditLog implements AuditApi {
 
   #countLine(account: string, time: number): number {
     const second = Math.floor(time / 1000)
-    if (second !== this.#currentSecond) this.#linesByAccount.clear()
+    if (second !== this.#currentSecond) this.#lineCountByAuditAccount.clear()
     this.#currentSecond = second
-    const lineCount = (this.#linesByAccount.get(account) ?? 0) + 1
-    this.#linesByAccount.set(account, lineCount)
+    const lineCount = (this.#lineCountByAuditAccount.get(account) ?? 0) + 1
+    this.#lineCountByAuditAccount.set(account, lineCount)
     return lineCount
   }
 }

@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../runtime/clock.ts'
 
-type Load = {
+type RateAndLatency = {
   readonly perSecond: number
   /**
    * The median and the 99th percentile of the latency, in milliseconds; undefined if there were no requests.
@@ -11,7 +11,7 @@ type Load = {
   readonly p99?: number
 }
 
-export type Loads = { readonly reads: Load; readonly writes: Load }
+export type Loads = { readonly reads: RateAndLatency; readonly writes: RateAndLatency }
 
 /**
  * The latency histogram has logarithmic buckets from 0.05 ms to minutes. The bounds of neighbouring buckets
@@ -77,7 +77,7 @@ export class LoadMeter {
   }
 
   /** Starts a new interval and updates `loads`. Call this twice a second. */
-  rotate(): void {
+  startNextInterval(): void {
     const now = this.#clock.monotonic()
     const currentInterval = this.#currentInterval
     this.#currentInterval = new LoadCounts(now)
@@ -86,7 +86,7 @@ export class LoadMeter {
     this.#pastIntervals = [...this.#pastIntervals.slice(1 - intervalCount), currentInterval]
     const seconds =
       this.#pastIntervals.reduce((sum, { startedAt, endedAt }) => sum + endedAt - startedAt, 0) / 1000
-    const loadOf = (kind: 'reads' | 'writes', histogram: 'readTimes' | 'writeTimes'): Load => {
+    const loadOf = (kind: 'reads' | 'writes', histogram: 'readTimes' | 'writeTimes'): RateAndLatency => {
       const totalCount = this.#pastIntervals.reduce((sum, interval) => sum + interval[kind], 0)
       const perSecond = seconds === 0 ? 0 : Math.round((totalCount / seconds) * 10) / 10
       return { perSecond, ...quantiles(this.#pastIntervals.map((interval) => interval[histogram])) }
@@ -105,7 +105,7 @@ function addToHistogram(histogram: Uint32Array | undefined, milliseconds: number
   histogram[bucket] = (histogram[bucket] ?? 0) + occurrences
 }
 
-function quantiles(histograms: readonly Uint32Array[]): Pick<Load, 'p50' | 'p99'> {
+function quantiles(histograms: readonly Uint32Array[]): Pick<RateAndLatency, 'p50' | 'p99'> {
   const histogram = Array.from({ length: bucketCount }, (_, bucketIndex) =>
     histograms.reduce((sum, part) => sum + (part[bucketIndex] ?? 0), 0),
   )

@@ -36,7 +36,7 @@ type UsageMeterOptions = {
  * Usage is counted in intervals of this many milliseconds. A rate covers the current interval and the five
  * before it.
  */
-const intervalMs = 10_000
+const usageIntervalMs = 10_000
 const intervalCount = 6
 
 type TokenTally = { readonly total: UsageCounts; readonly countsByInterval: Map<number, UsageCounts> }
@@ -60,13 +60,13 @@ export class UsageMeter implements UsageApi {
   }
 
   add(delta: UsageDelta): void {
-    const interval = Math.floor(this.#elapsedMs / intervalMs)
+    const interval = Math.floor(this.#elapsedMs / usageIntervalMs)
     for (const [token, counts] of delta) {
       const tally = this.#tallies.get(token) ?? newTally()
       this.#tallies.set(token, tally)
       this.#addTo(tally, counts, [[interval, counts]])
     }
-    if (this.#tallies.size > 2 * usageLimits.tokens) this.#keepBusiest()
+    if (this.#tallies.size > 2 * usageLimits.tokens) this.#keepOnlyBusiestTokens()
   }
 
   /** Concurrent calls share one request to each member. */
@@ -107,7 +107,7 @@ export class UsageMeter implements UsageApi {
   }
 
   get #oldestRecentInterval(): number {
-    return Math.max(0, Math.floor(this.#elapsedMs / intervalMs) - intervalCount + 1)
+    return Math.max(0, Math.floor(this.#elapsedMs / usageIntervalMs) - intervalCount + 1)
   }
 
   #addTo(
@@ -125,7 +125,7 @@ export class UsageMeter implements UsageApi {
 
   #usageOf({ total, countsByInterval }: TokenTally): Usage {
     const oldestRecentInterval = this.#oldestRecentInterval
-    const seconds = Math.max(1, (this.#elapsedMs - oldestRecentInterval * intervalMs) / 1000)
+    const seconds = Math.max(1, (this.#elapsedMs - oldestRecentInterval * usageIntervalMs) / 1000)
     const perSecond = noUsage()
     for (const [interval, counts] of countsByInterval)
       if (interval >= oldestRecentInterval) addCounts(perSecond, counts)
@@ -133,7 +133,7 @@ export class UsageMeter implements UsageApi {
     return { perSecond, total: { ...total } }
   }
 
-  #keepBusiest(): void {
+  #keepOnlyBusiestTokens(): void {
     const busiestTokens = new Set(this.localUsage.tokens.map(({ token }) => token))
     for (const [token, { total, countsByInterval }] of this.#tallies) {
       if (busiestTokens.has(token)) continue

@@ -7,7 +7,7 @@ import type { Clock } from '../../runtime/clock.ts'
  * A ReadIndex request: its id, the time of sending by the monotonic and the wall clock, and the index in its
  * response.
  */
-type IndexRequest = {
+type ReadIndexRequestRecord = {
   readonly id: number
   readonly sentAt: number
   readonly sentAtWallTime: number
@@ -24,7 +24,7 @@ const maxPendingRequests = 64
  * At most this many background ReadIndex requests are sent within one `maxStale` period, however slowly the
  * leader responds.
  */
-const maxRefreshesPerPeriod = 10
+const maxRequestsPerMaxStalePeriod = 10
 
 /**
  * Tracks how stale this node's state can be. Once the node has applied the index in a ReadIndex response, its
@@ -32,18 +32,18 @@ const maxRefreshesPerPeriod = 10
  * time of sending. The time of the response proves nothing, because the network or a paused process may have
  * delayed it.
  */
-export class Freshness {
+export class FreshnessTracker {
   readonly #clock: Clock
   /**
    * The requests whose index is not applied yet, oldest first. A request's index is infinite until its
    * response arrives.
    */
-  readonly #pendingRequests: IndexRequest[] = []
+  readonly #pendingRequests: ReadIndexRequestRecord[] = []
   /**
    * The newest ReadIndex request whose index this node has applied. `#latencyMs` is the time between sending
    * that request and applying its index.
    */
-  #lastCompletedRequest: IndexRequest | undefined
+  #lastCompletedRequest: ReadIndexRequestRecord | undefined
   #latencyMs = 0
   #lastSentAt = Number.NEGATIVE_INFINITY
 
@@ -77,7 +77,7 @@ export class Freshness {
   }
 
   /** Whether a state at `appliedIndex` contains every write that was acknowledged more than `maxMs` ago. */
-  isWithin(maxMs: number, appliedIndex: number): boolean {
+  isStalenessWithin(maxMs: number, appliedIndex: number): boolean {
     const request = this.#lastCompletedRequest
     // Check the index again, because a state that was reopened after a failure may have applied less than
     // before.
@@ -91,7 +91,7 @@ export class Freshness {
    * `maxMs`.
    */
   needsRefresh(maxMs: number): boolean {
-    const intervalMs = Math.max((maxMs - this.#latencyMs) / 2, maxMs / maxRefreshesPerPeriod)
+    const intervalMs = Math.max((maxMs - this.#latencyMs) / 2, maxMs / maxRequestsPerMaxStalePeriod)
     return this.#clock.monotonic() - this.#lastSentAt >= intervalMs
   }
 }

@@ -5,7 +5,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import type { BarrierOptions } from '../node-api.ts'
-import { Freshness } from './freshness.ts'
+import { FreshnessTracker } from './freshness.ts'
 
 export type ReadBarrierOptions = {
   readonly clock: Clock
@@ -39,12 +39,12 @@ const maxAbandonedRounds = 32
 
 /** A group of `count` reads that wait as one caller. */
 class WaitingReads extends Waiter<void> {
-  readonly count: number
+  readonly readCount: number
 
   constructor(options: BarrierOptions, onAbort: (count: number) => void) {
     const { reads = 1 } = options
     super(options, () => onAbort(reads))
-    this.count = reads
+    this.readCount = reads
   }
 }
 
@@ -66,7 +66,7 @@ export class ReadBarrier {
   readonly #options: ReadBarrierOptions
   #readsForNextRound: WaitingReads[] = []
   /** The monotonic time at which the oldest gathered read arrived. */
-  #oldestGatheredReadAt = 0
+  #oldestReadForNextRoundAt = 0
   /**
    * The ReadIndex request in flight with the reads that it serves (a round). Undefined if there is none, or
    * if it has timed out.
@@ -87,16 +87,16 @@ export class ReadBarrier {
    */
   #isRetryDeferred = false
   readonly #deadlines = new EarliestDeadline()
-  readonly #freshness: Freshness
+  readonly #freshness: FreshnessTracker
   /**
    * True if a `maxStale` read wants a background ReadIndex request, to keep the state fresh. Only reads set
    * this, so an idle node sends nothing.
    */
-  #isRefreshDue = false
+  #isBackgroundRequestDue = false
 
   constructor(options: ReadBarrierOptions) {
     this.#options = options
-    this.#freshness = new Freshness(options.clock)
+    this.#freshness = new FreshnessTracker(options.clock)
     this.#lastRequestId = options.nonce * requestIdsPerProcess
   }
 
@@ -106,7 +106,7 @@ export class ReadBarrier {
 
   /** Whether the owner should call `startRound` and send a ReadIndex request. */
   get isRequestDue(): boolean {
-    return this.#isRefreshDue || this.#isRoundDue
+    return this.#isBackgroundRequestDue || this.#isRoundDue
   }
 
   get #isRoundDue(): boolean {
@@ -124,9 +124,9 @@ export class ReadBarrier {
     if (staleness === undefined || state === undefined || signal?.aborted === true) return false
     const hasAppliedWhatClientSaw =
       state.lastApplied >= staleness.seenIndex && state.revision >= staleness.seenRevision
-    if (!hasAppliedWhatClientSaw || !this.#freshness.isWithin(staleness.maxMs, state.lastApplied))
+    if (!hasAppliedWhatClientSaw || !this.#freshness.isStalenessWithin(staleness.maxMs, state.lastApplied))
       return false
-    this.#isRefreshDue ||= this.#freshness.needsRefresh(staleness.maxMs)
+    this.#isBackgroundRequestDue ||= this.#freshness.needsRefresh(staleness.maxMs)
     this.#options.onConfirmed?.(reads, 0)
     return true
   }
@@ -146,9 +146,9 @@ export class ReadBarrier {
       this.#waitingCount -= count
     })
     if (waiter.isSettled) return waiter.promise
-    this.#waitingCount += waiter.count
+    this.#waitingCount += waiter.readCount
     this.#deadlines.add(waiter.deadline)
-    if (this.#readsForNextRound.length === 0) this.#oldestGatheredReadAt = this.#options.clock.monotonic()
+    if (this.#readsForNextRound.length === 0) this.#oldestReadForNextRoundAt = this.#options.clock.monotonic()
     this.#readsForNextRound.push(waiter)
     return waiter.promise
   }
@@ -161,14 +161,14 @@ export class ReadBarrier {
   startRound(): number {
     this.#lastRequestId++
     this.#freshness.recordRequestSent(this.#lastRequestId)
-    const isRefresh = this.#isRefreshDue && !this.#isRoundDue
-    this.#isRefreshDue = false
-    if (isRefresh) return this.#lastRequestId
+    const isBackgroundRequest = this.#isBackgroundRequestDue && !this.#isRoundDue
+    this.#isBackgroundRequestDue = false
+    if (isBackgroundRequest) return this.#lastRequestId
     const sentAt = this.#options.clock.monotonic()
     this.#currentRound = {
       id: this.#lastRequestId,
       waiters: this.#readsForNextRound,
-      oldestReadAt: this.#oldestGatheredReadAt,
+      oldestReadAt: this.#oldestReadForNextRoundAt,
       sentAt,
     }
     this.#readsForNextRound = []
@@ -220,8 +220,8 @@ export class ReadBarrier {
       let servedCount = 0
       for (const waiter of confirmed.waiters) {
         if (waiter.isSettled) continue
-        this.#waitingCount -= waiter.count
-        servedCount += waiter.count
+        this.#waitingCount -= waiter.readCount
+        servedCount += waiter.readCount
         waiter.resolve()
       }
       const { onConfirmed, clock } = this.#options
@@ -266,7 +266,7 @@ export class ReadBarrier {
   #abandonRound(): void {
     if (this.#currentRound === undefined) return
     this.#abandonedRounds = [...this.#abandonedRounds, this.#currentRound].slice(-maxAbandonedRounds)
-    this.#oldestGatheredReadAt = this.#currentRound.oldestReadAt
+    this.#oldestReadForNextRoundAt = this.#currentRound.oldestReadAt
     this.#readsForNextRound = [
       ...this.#currentRound.waiters.filter((waiter) => !waiter.isSettled),
       ...this.#readsForNextRound,
@@ -281,7 +281,7 @@ export class ReadBarrier {
         this.#deadlines.add(waiter.deadline)
         continue
       }
-      this.#waitingCount -= waiter.count
+      this.#waitingCount -= waiter.readCount
       waiter.reject(
         isLeaderKnown
           ? new TrivetError('deadline-exceeded', 'The read could not be confirmed before its deadline')

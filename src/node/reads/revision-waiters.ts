@@ -13,9 +13,9 @@ export class RevisionWaiters {
   #waiters: RevisionWaiter[] = []
   readonly #deadlines = new EarliestDeadline()
 
-  constructor(options: { readonly maxWaiting: number; readonly applied: () => number }) {
+  constructor(options: { readonly maxWaiting: number; readonly appliedRevision: () => number }) {
     this.#maxWaiting = options.maxWaiting
-    this.#appliedRevision = options.applied
+    this.#appliedRevision = options.appliedRevision
   }
 
   /** The number of reads that wait. */

@@ -21,20 +21,24 @@ export type CompactionLimits = {
   readonly indexesNeededByMembers: readonly number[]
   /** Returns the size of the log after an index, in bytes. */
   readonly bytesAfter: (index: number) => number
-  readonly keepBytes?: number | undefined
-  readonly maxBytes?: number | undefined
+  readonly keptLogBytes?: number | undefined
+  readonly maxLogBytes?: number | undefined
 }
 
 /** Returns the last index that may be removed from the log. That is `baseIndex` if nothing may be removed. */
-export function compactUpTo(limits: CompactionLimits): number {
+export function lastCompactableIndex(limits: CompactionLimits): number {
   const { baseIndex, durableIndex, indexesNeededByMembers, bytesAfter } = limits
-  const { keepBytes = compactionBytes.keep, maxBytes = compactionBytes.max } = limits
+  const { keptLogBytes = compactionBytes.keep, maxLogBytes = compactionBytes.max } = limits
   const slowestIndex = Math.max(baseIndex, Math.min(durableIndex, ...indexesNeededByMembers))
-  const bytesToKeep = bytesAfter(slowestIndex) + keepBytes
+  const bytesToKeep = bytesAfter(slowestIndex) + keptLogBytes
   const indexWithMargin = lastIndexWhere(baseIndex, slowestIndex, (index) => bytesAfter(index) >= bytesToKeep)
-  // A member that lags by more than `maxBytes` gets a snapshot instead, so that it cannot fill this node's
+  // A member that lags by more than `maxLogBytes` gets a snapshot instead, so that it cannot fill this node's
   // disk.
-  const indexAtMaxLogSize = lastIndexWhere(baseIndex, durableIndex, (index) => bytesAfter(index) > maxBytes)
+  const indexAtMaxLogSize = lastIndexWhere(
+    baseIndex,
+    durableIndex,
+    (index) => bytesAfter(index) > maxLogBytes,
+  )
   return Math.max(indexWithMargin, indexAtMaxLogSize)
 }
 

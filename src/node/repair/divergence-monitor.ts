@@ -20,7 +20,7 @@ type DivergenceMonitorOptions = Pick<NodeContext, 'self' | 'name' | 'clock' | 'l
   readonly storage: Pick<Storage, 'unconfirmedCopyMarker'>
   readonly replica: Pick<Replica, 'raft'>
   /** Whether a snapshot is being received. */
-  readonly isReceiving: () => boolean
+  readonly isReceivingSnapshot: () => boolean
   /** Called when a majority of the voters agrees on a digest that differs from this node's digest. */
   readonly onDiverged: (why: string) => void
 }
@@ -38,7 +38,7 @@ export class DivergenceMonitor {
    * Set while the states differ and no majority agrees: the alarm, the members that differ, and when one of
    * them last sent a status.
    */
-  #dispute: { readonly alarm: string; readonly peers: Set<MemberId>; lastStatusAt: number } | undefined
+  #digestDispute: { readonly alarm: string; readonly peers: Set<MemberId>; lastStatusAt: number } | undefined
   /**
    * The members that have received their data as a snapshot, and whose digest no other member has confirmed
    * yet. They do not count towards a majority, because a snapshot repeats any corruption of its sender.
@@ -58,12 +58,12 @@ export class DivergenceMonitor {
 
   /** The alarm for an operator while the states differ and no majority agrees; otherwise undefined. */
   get alarm(): string | undefined {
-    return this.#dispute?.alarm
+    return this.#digestDispute?.alarm
   }
 
   /** Why this state must not be sent to another member; undefined if it may be sent. */
   get snapshotRefusal(): string | undefined {
-    const dispute = this.#dispute
+    const dispute = this.#digestDispute
     const isDigestConflictActive =
       dispute !== undefined &&
       this.#options.clock.monotonic() < dispute.lastStatusAt + digestConflictTimeoutMs
@@ -73,7 +73,7 @@ export class DivergenceMonitor {
   /** Forgets this node's earlier digests. Call this when a snapshot has replaced the state. */
   stateReplaced(): void {
     this.#forget(this.#options.self)
-    this.#dispute = undefined
+    this.#digestDispute = undefined
   }
 
   /** Records the digests in a member's status. */
@@ -82,7 +82,8 @@ export class DivergenceMonitor {
     else this.#membersWithUnconfirmedSnapshot.delete(peer)
     if (lastApplied < (this.#appliedIndexes.get(peer) ?? 0)) this.#forget(peer)
     this.#appliedIndexes.set(peer, lastApplied)
-    if (this.#dispute?.peers.has(peer)) this.#dispute.lastStatusAt = this.#options.clock.monotonic()
+    if (this.#digestDispute?.peers.has(peer))
+      this.#digestDispute.lastStatusAt = this.#options.clock.monotonic()
     if (digest !== undefined) this.#digests.periodic.record(peer, digest)
     if (writtenDigest !== undefined) this.#digests.lastWrite.record(peer, writtenDigest)
   }
@@ -109,14 +110,14 @@ export class DivergenceMonitor {
       const message =
         `the members' states differ at entry ${result.index}, and no majority of them agrees, so neither this state nor that of ` +
         `${result.peers.map(name).join(', ')} is copied: stop the wrong member, delete its directory state-N, and start it`
-      if (this.#dispute === undefined) logger.error(message)
-      const lastStatusAt = this.#dispute?.lastStatusAt ?? this.#options.clock.monotonic()
-      this.#dispute = { alarm: message, peers: new Set(result.peers), lastStatusAt }
+      if (this.#digestDispute === undefined) logger.error(message)
+      const lastStatusAt = this.#digestDispute?.lastStatusAt ?? this.#options.clock.monotonic()
+      this.#digestDispute = { alarm: message, peers: new Set(result.peers), lastStatusAt }
     } else {
       // End the conflict if the digests agree again, or if none of the differing members is a voter any more.
       // A missing digest alone does not end it, because the member may only be offline.
-      if (result.type === 'agreed' || !voters.some((peer) => this.#dispute?.peers.has(peer)))
-        this.#dispute = undefined
+      if (result.type === 'agreed' || !voters.some((peer) => this.#digestDispute?.peers.has(peer)))
+        this.#digestDispute = undefined
       if (result.type === 'agreed' && result.isConfirmed) this.#removeSnapshotCopyMarker()
     }
   }
@@ -124,7 +125,7 @@ export class DivergenceMonitor {
   #forget(peer: MemberId): void {
     this.#digests.periodic.forget(peer)
     this.#digests.lastWrite.forget(peer)
-    this.#dispute?.peers.delete(peer)
+    this.#digestDispute?.peers.delete(peer)
   }
 
   /**
@@ -143,7 +144,7 @@ export class DivergenceMonitor {
    */
   #removeSnapshotCopyMarker(): void {
     const { storage, logger } = this.#options
-    if (!storage.unconfirmedCopyMarker.isSet || this.#options.isReceiving()) return
+    if (!storage.unconfirmedCopyMarker.isSet || this.#options.isReceivingSnapshot()) return
     storage.unconfirmedCopyMarker
       .remove()
       .catch((err: unknown) =>

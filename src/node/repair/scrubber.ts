@@ -69,12 +69,12 @@ export class Scrubber {
         bytesPerSecond: scrubBytesPerSecond,
         checksTableFiles: true,
       })
-      if (storage.opened?.machine === machine) await storage.recordRowsVerified()
+      if (storage.logAndState?.machine === machine) await storage.recordRowsVerified()
       logger.info({ index, rows, bytes }, 'scrub: the stored data is intact')
     } catch (error) {
       // Warn only of unexpected errors. The state machine reports corruption itself, and an error from a
       // closed state machine does not matter.
-      if (machine.failure === undefined && storage.opened?.machine === machine && !this.#isStopped) {
+      if (machine.failure === undefined && storage.logAndState?.machine === machine && !this.#isStopped) {
         logger.warn({ err: error }, 'the scrub of the state was not finished')
       }
     } finally {

@@ -11,7 +11,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { Replica } from '../replica/replica.ts'
-import type { Evidence } from '../storage/quarantine-record.ts'
+import type { CorruptionEvidence } from '../storage/quarantine-record.ts'
 import type { IntactState, StateOpenResult } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 
@@ -27,10 +27,10 @@ type StateRepairOptions = NodeContext & {
   /** Whether another member can send this node a usable snapshot. */
   readonly hasSnapshotSource: () => boolean
   /** Offers a state to the Raft core. Resolves when the core has installed or declined it. */
-  readonly offer: (state: IntactState) => Promise<unknown>
+  readonly offerToRaft: (state: IntactState) => Promise<unknown>
   /** Called with the reason why the node does not serve. */
-  readonly onClosed: (why: string) => void
-  readonly onOpen: (machine: StateMachine) => void
+  readonly onStateClosed: (why: string) => void
+  readonly onStateOpened: (machine: StateMachine) => void
 }
 
 /**
@@ -60,7 +60,7 @@ export class StateRepair {
   readonly #stopRequested = Promise.withResolvers<void>()
   /** Serializes the steps of repairs. */
   readonly #mutex = new Mutex()
-  #pendingSteps = 0
+  #pendingRepairStepCount = 0
   /** The last suspected corruption that a recheck did not confirm. */
   #lastUnconfirmedCorruption: { readonly why: string; readonly at: number } | undefined
   /** Whether LevelDB's tables were compacted after the last fault, to free disk space. */
@@ -76,15 +76,15 @@ export class StateRepair {
   }
 
   get isRunning(): boolean {
-    return this.#pendingSteps > 0
+    return this.#pendingRepairStepCount > 0
   }
 
   /** Stops serving and applying at once, and starts the repair. */
   begin(fault: StateFault): void {
-    const { storage, replica, onClosed } = this.#options
+    const { storage, replica, onStateClosed } = this.#options
     const { type, why } = fault
     replica.loseState()
-    onClosed(
+    onStateClosed(
       type === 'disk'
         ? `its state could not be written to the disk: ${why}`
         : `its state is being checked: ${why}`,
@@ -92,7 +92,7 @@ export class StateRepair {
     this.#enqueueStep(async () => {
       // The state machine may be closed already, if a second fault was reported during the repair of the
       // first.
-      if (storage.opened === undefined) return
+      if (storage.logAndState === undefined) return
       if (type === 'diverged') await this.#quarantine(why, 'diverged')
       else await this.#recheckOrQuarantine(fault)
     })
@@ -128,13 +128,13 @@ export class StateRepair {
   #enqueueStep(step: () => Promise<void>): void {
     const { replica, pauseSnapshots, resumeSnapshots, onFatal } = this.#options
     const { signal } = this.#abortController
-    this.#pendingSteps += 1
+    this.#pendingRepairStepCount += 1
     void this.#mutex.run(async () => {
       try {
         await pauseSnapshots()
         // Skip the step if a snapshot that was being installed has replaced the state.
         if (replica.status.isStateLost) await step()
-        this.#pendingSteps -= 1
+        this.#pendingRepairStepCount -= 1
         resumeSnapshots()
       } catch (error) {
         if (!signal.aborted) onFatal(error)
@@ -143,7 +143,7 @@ export class StateRepair {
   }
 
   async #recheckOrQuarantine({ type, why }: StateFault): Promise<void> {
-    const { storage, replica, offer, onOpen, clock, logger } = this.#options
+    const { storage, replica, offerToRaft, onStateOpened, clock, logger } = this.#options
     // If the same read error has come back although the last check found nothing, rebuild LevelDB by copying
     // its rows to a new directory. The check covers only replicated rows, so the corruption may be in local
     // data, such as the changes kept for watches. The copy leaves out that data.
@@ -166,13 +166,13 @@ export class StateRepair {
     // The Raft core can simply resume only if the reopened data is as the core remembers it. Otherwise
     // install the data like a snapshot. That is needed if the data has moved to another directory, or if the
     // failed apply call had already written some of its entries.
-    if (name !== storage.opened?.wal.base.directory || lastApplied > replica.status.appliedIndex) {
-      await offer(state)
+    if (name !== storage.logAndState?.wal.base.directory || lastApplied > replica.status.appliedIndex) {
+      await offerToRaft(state)
       return
     }
     storage.resumeWithState(machine)
     replica.regainState(machine)
-    onOpen(machine)
+    onStateOpened(machine)
     await storage.recordRowsVerified()
   }
 
@@ -199,30 +199,34 @@ export class StateRepair {
    * Sets the corrupt data aside (quarantine), and gets new data. If the Raft log still has all entries since
    * the bootstrap, the node replays it. Otherwise it needs a snapshot from another member.
    */
-  async #quarantine(why: string, evidence: Evidence): Promise<void> {
-    const { storage, offer, onClosed, logger } = this.#options
-    onClosed(`its state is being repaired: ${why}`)
+  async #quarantine(why: string, evidence: CorruptionEvidence): Promise<void> {
+    const { storage, offerToRaft, onStateClosed, logger } = this.#options
+    onStateClosed(`its state is being repaired: ${why}`)
     await storage.quarantineState(why, evidence)
     logger.error({ event: logEvents.stateCorrupt, why }, 'the state is corrupt and being replaced')
     const logBase = storage.logOnly?.wal.base
     assert(logBase !== undefined, 'the log stays open when the state is lost')
     if (logBase.index > 0) return
     const directory = await storage.nextStateDirectory()
-    await offer(await storage.openSnapshot(directory, await storage.states.openLevel(directory)))
+    await offerToRaft(
+      await storage.openSnapshot(directory, await storage.stateDirectories.openLevel(directory)),
+    )
   }
 
   async #recheckQuarantined(): Promise<void> {
-    const { storage, offer, onClosed, logger } = this.#options
+    const { storage, offerToRaft, onStateClosed, logger } = this.#options
     const { signal } = this.#abortController
-    const state = await storage.recheckState({ signal, isLastResort: true }).catch((error: unknown) => {
-      signal.throwIfAborted()
-      logger.warn({ err: error }, 'the corrupt state could not be checked again yet')
-    })
+    const state = await storage
+      .recheckState({ signal, hasNoSnapshotSource: true })
+      .catch((error: unknown) => {
+        signal.throwIfAborted()
+        logger.warn({ err: error }, 'the corrupt state could not be checked again yet')
+      })
     if (state?.type === 'intact') {
       logger.warn('no member has a state to send, and the quarantined state passes its check now')
-      await offer(state)
+      await offerToRaft(state)
     } else if (state?.type === 'corrupt') {
-      onClosed(
+      onStateClosed(
         `its state is being repaired, and no member has one to send (see \`trivet recover --salvage\`): ${state.why}`,
       )
     }

@@ -23,7 +23,7 @@ import { type SnapshotRequest, SnapshotSender } from '../snapshots/snapshot-send
 import type { IntactState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 import type { PeerResponse, StatusMessage } from '../transport.ts'
-import { compactUpTo } from './compaction.ts'
+import { lastCompactableIndex } from './compaction.ts'
 import { DivergenceMonitor } from './divergence-monitor.ts'
 import { Scrubber } from './scrubber.ts'
 import { StateRepair } from './state-repair.ts'
@@ -35,11 +35,11 @@ type StateSupervisorOptions = NodeContext & {
   readonly clusterView: ClusterView
   readonly spaceMonitor: SpaceMonitor
   /** Called with the state that may be served, or with undefined while the state is lost or being checked. */
-  readonly onState: (machine: StateMachine | undefined) => void
+  readonly onServableStateChange: (machine: StateMachine | undefined) => void
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
   readonly keysRead: () => number
   /** How many bytes of the Raft log are kept for members that lag; see `compactUpTo`. */
-  readonly keepBytes?: number | undefined
+  readonly keptLogBytes?: number | undefined
 }
 
 /**
@@ -82,12 +82,12 @@ export class StateSupervisor {
     this.#options = options
     this.#divergence = new DivergenceMonitor({
       ...options,
-      isReceiving: () => this.#receiver.isRunning,
+      isReceivingSnapshot: () => this.#receiver.isRunning,
       onDiverged: (why) => this.#repair.begin({ type: 'diverged', why }),
     })
     this.#scrubber = new Scrubber(options)
     this.#sender = new SnapshotSender({
-      machine: () => (this.#notServingReason === undefined ? storage.opened?.machine : undefined),
+      machine: () => (this.#notServingReason === undefined ? storage.logAndState?.machine : undefined),
       clock,
       eventLoopBusyMs: environment.eventLoopBusyMs,
       keysRead: options.keysRead,
@@ -98,10 +98,10 @@ export class StateSupervisor {
       request: (peer, request) =>
         transport.request(peer, request, { signal: clock.timeout(snapshotRequestTimeoutMs) }),
       nextDirectory: () => storage.nextStateDirectory(),
-      openLevel: (directory) => storage.states.openLevel(directory),
-      createFile: (directory, name) => storage.states.createFile(directory, name),
+      openLevel: (directory) => storage.stateDirectories.openLevel(directory),
+      createFile: (directory, name) => storage.stateDirectories.createFile(directory, name),
       discard: (directory, levelDb) => storage.discardLoadedState(directory, levelDb),
-      offer: async ({ directory, levelDb }) => {
+      offerToRaft: async ({ directory, levelDb }) => {
         const loadedState = await storage.openSnapshot(directory, levelDb)
         await storage.unconfirmedCopyMarker.set()
         return this.#offerToRaft(loadedState)
@@ -116,9 +116,9 @@ export class StateSupervisor {
       },
       resumeSnapshots: () => this.#receiver.start(),
       hasSnapshotSource: () => this.#snapshotSources().length > 0,
-      offer: (state) => this.#offerToRaft(state),
-      onClosed: (why) => this.#stopServing(why),
-      onOpen: (machine) => this.#startServing(machine),
+      offerToRaft: (state) => this.#offerToRaft(state),
+      onStateClosed: (why) => this.#stopServing(why),
+      onStateOpened: (machine) => this.#startServing(machine),
     })
   }
 
@@ -160,7 +160,7 @@ export class StateSupervisor {
    */
   start(): void {
     const { storage } = this.#options
-    const machine = storage.opened?.machine
+    const machine = storage.logAndState?.machine
     if (machine === undefined) {
       this.#stopServing(`its state is being repaired: ${storage.logOnly?.why ?? 'it is not there'}`)
       this.#receiver.start()
@@ -252,7 +252,7 @@ export class StateSupervisor {
     if (this.#isStopped) return
     this.#sender.tick()
     this.#repair.tick()
-    const logAndState = this.#options.storage.opened
+    const logAndState = this.#options.storage.logAndState
     if (logAndState === undefined || this.#options.replica.status.isStateLost) return
     const { machine } = logAndState
     // Do not compact the log while the state is being checked, because the state may have to be replayed from
@@ -290,26 +290,26 @@ export class StateSupervisor {
   }
 
   #compactLog(): void {
-    const { storage, members, clusterView, spaceMonitor, keepBytes } = this.#options
-    const logAndState = storage.opened
+    const { storage, members, clusterView, spaceMonitor, keptLogBytes } = this.#options
+    const logAndState = storage.logAndState
     assert(logAndState !== undefined, 'the log is compacted only while the state is open')
     const { wal, machine } = logAndState
-    const lowestSnapshotIndex = this.#sender.lowestIndex
+    const lowestSnapshotIndex = this.#sender.lowestPinnedIndex
     // Normally the node keeps log entries until every member has them. When disk space is low, it ignores the
     // read replicas, because a slow read replica must not fill the voters' disks.
     const ignoredMembers = spaceMonitor.isLow ? members.currentMembers.filter(({ readOnly }) => readOnly) : []
-    const compactionIndex = compactUpTo({
+    const compactionIndex = lastCompactableIndex({
       baseIndex: wal.base.index,
       // Compact only entries that are durable in LevelDB, and that the Raft core knows to be applied. An
       // entry can become durable shortly before the core learns of it.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
       indexesNeededByMembers: [
-        ...clusterView.lastApplied(ignoredMembers),
+        ...clusterView.recentAppliedIndexes(ignoredMembers),
         ...(lowestSnapshotIndex === undefined ? [] : [lowestSnapshotIndex]),
       ],
       bytesAfter: (after) => wal.fileBytesAfter(after),
       // When space is low, keep no margin beyond the entries that the members still need.
-      keepBytes: spaceMonitor.isLow ? 0 : keepBytes,
+      keptLogBytes: spaceMonitor.isLow ? 0 : keptLogBytes,
     })
     const term = this.#options.replica.raft.log.term(compactionIndex)
     if (compactionIndex > wal.base.index && term !== undefined) wal.compact({ index: compactionIndex, term })
@@ -335,7 +335,7 @@ export class StateSupervisor {
     const { storage, logger } = this.#options
     try {
       const { index, rows } = await machine.verifyRows()
-      if (this.#isStopped || this.#repair.isRunning || storage.opened?.machine !== machine) return
+      if (this.#isStopped || this.#repair.isRunning || storage.logAndState?.machine !== machine) return
       logger.info({ index, rows }, 'the stored data is intact')
       this.#startServing(machine)
       await storage.recordRowsVerified()
@@ -354,13 +354,13 @@ export class StateSupervisor {
   #stopServing(why: string): void {
     this.#isVerifyingAtStart = false
     this.#notServingReason = why
-    this.#options.onState(undefined)
+    this.#options.onServableStateChange(undefined)
   }
 
   #startServing(machine: StateMachine): void {
     this.#isVerifyingAtStart = false
     this.#notServingReason = undefined
-    this.#options.onState(machine)
+    this.#options.onServableStateChange(machine)
   }
 
   // ── fetching snapshots from other members ────────────────────────────────────────────────────────────────

@@ -7,22 +7,22 @@ import type { SaveAction } from '../../raft/outbox.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ApplyAction, FetchAction, InstallAction } from '../../raft/state-feed.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { Stopwatch } from '../writes/stopwatch.ts'
+import type { WritePhaseStopwatch } from '../writes/stopwatch.ts'
 import type { AppliedCommands, WriteOutcomes } from '../writes/write-outcomes.ts'
 import type { DiskMeter } from './disk-meter.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 
-type DiskActionsOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'install'> & {
+type DiskActionsOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'installSnapshot'> & {
   readonly raft: Pick<Raft, 'advance' | 'fetched'>
   readonly meter: DiskMeter
-  readonly stopwatch: Stopwatch
+  readonly stopwatch: WritePhaseStopwatch
   readonly outcomes: WriteOutcomes
   /** See `ReplicaOptions.onApplied`. It is called even after `stop`. */
   readonly onApplied: ReplicaOptions['onApplied']
   /** Called after the core has learned that the state machine has applied the log up to `lastApplied`. */
   readonly onStateAdvanced: (lastApplied: number) => void
   /** Called after a finished action was reported to the core, which may then have new actions. */
-  readonly onDone: () => void
+  readonly onActionDone: () => void
   /** Called at once when an invariant is violated. A disk failure rejects the action's promise instead. */
   readonly onFatal: (error: unknown) => void
 }
@@ -121,8 +121,8 @@ export class DiskActions {
    * The node finds that out when it restarts.
    */
   async install(action: InstallAction): Promise<void> {
-    const { install, raft, onStateAdvanced } = this.#options
-    const machine = await install(action.base)
+    const { installSnapshot, raft, onStateAdvanced } = this.#options
+    const machine = await installSnapshot(action.base)
     this.#reportToCore(() => {
       this.#machine = machine
       raft.advance(action)
@@ -144,7 +144,7 @@ export class DiskActions {
     if (this.#isStopped) return
     try {
       report()
-      this.#options.onDone()
+      this.#options.onActionDone()
     } catch (error) {
       this.#options.onFatal(error)
     }

@@ -8,30 +8,30 @@
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 
-export type DiskPart = 'log' | 'state'
+export type DiskWriteKind = 'log' | 'state'
 
 export type DiskMeterOptions = {
   readonly clock: Clock
   /** Returns the duration of the ticks that the replica has counted, in milliseconds. */
-  readonly tickTime: () => number
+  readonly countedTickTimeMs: () => number
   /**
    * The write size in bytes to which durations are scaled, so that leaders and followers can be compared. A
    * leader saves in one large write what its followers receive in several messages of this size. So a larger
    * write counts as several writes.
    */
-  readonly unitBytes: number
+  readonly standardWriteBytes: number
 }
 
 /**
- * How long a write has at least waited for the disk, in milliseconds. `ms` is the whole wait. `unitMs` is the
+ * How long a write has at least waited for the disk, in milliseconds. `ms` is the whole wait. `msPerStandardWrite` is the
  * wait per `unitBytes`, which makes large and small writes comparable.
  */
-export type DiskWait = { readonly ms: number; readonly unitMs: number }
+export type DiskWait = { readonly ms: number; readonly msPerStandardWrite: number }
 
 /** The mean duration of the writes that finished between two calls of `sample`. */
 type WriteDurationSample = DiskWait & { readonly realTimeMs: number; readonly at: number }
 
-const noWait: DiskWait = { ms: 0, unitMs: 0 }
+const noWait: DiskWait = { ms: 0, msPerStandardWrite: 0 }
 
 /**
  * When a disk counts as consistently slow. The timer keeps the last `kept` samples of the write duration. The
@@ -55,55 +55,63 @@ const maxReportedMs = 2500
 /** Times a sequence of writes that never overlap. */
 class WriteTimer {
   readonly #options: DiskMeterOptions
-  #runningWrite: { readonly at: number; readonly tickTime: number; readonly sizeInUnits: number } | undefined
-  #sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
+  #runningWrite:
+    | { readonly at: number; readonly countedTickTimeMs: number; readonly sizeInStandardWrites: number }
+    | undefined
+  #sampleSums = { count: 0, ms: 0, msPerStandardWrite: 0, realTimeMs: 0 }
   #samples: readonly WriteDurationSample[] = []
-  #lastRealMs: number | undefined
+  #lastWriteRealTimeMs: number | undefined
 
   constructor(options: DiskMeterOptions) {
     this.#options = options
   }
 
   begin(bytes: number): void {
-    const { clock, tickTime, unitBytes } = this.#options
+    const { clock, countedTickTimeMs, standardWriteBytes } = this.#options
     this.#runningWrite = {
       at: clock.monotonic(),
-      tickTime: tickTime(),
-      sizeInUnits: Math.max(1, bytes / unitBytes),
+      countedTickTimeMs: countedTickTimeMs(),
+      sizeInStandardWrites: Math.max(1, bytes / standardWriteBytes),
     }
   }
 
   end(): void {
     if (this.#runningWrite === undefined) return
-    const { ms, unitMs } = this.runningWait
-    this.#lastRealMs = Math.min(maxReportedMs, this.#options.clock.monotonic() - this.#runningWrite.at)
+    const { ms, msPerStandardWrite } = this.runningWait
+    this.#lastWriteRealTimeMs = Math.min(
+      maxReportedMs,
+      this.#options.clock.monotonic() - this.#runningWrite.at,
+    )
     this.#runningWrite = undefined
     this.#sampleSums.count += 1
     this.#sampleSums.ms += ms
-    this.#sampleSums.unitMs += unitMs
-    this.#sampleSums.realTimeMs += this.#lastRealMs
+    this.#sampleSums.msPerStandardWrite += msPerStandardWrite
+    this.#sampleSums.realTimeMs += this.#lastWriteRealTimeMs
   }
 
   sample(): void {
-    const { count, ms, unitMs, realTimeMs } = this.#sampleSums
+    const { count, ms, msPerStandardWrite, realTimeMs } = this.#sampleSums
     if (count === 0) return
     const meanSample = {
       ms: ms / count,
-      unitMs: unitMs / count,
+      msPerStandardWrite: msPerStandardWrite / count,
       realTimeMs: realTimeMs / count,
       at: this.#options.clock.monotonic(),
     }
     this.#samples = [...this.#samples, meanSample].slice(-samplesForSustainedSlowness.kept)
-    this.#sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
+    this.#sampleSums = { count: 0, ms: 0, msPerStandardWrite: 0, realTimeMs: 0 }
   }
 
   get runningWait(): DiskWait {
     if (this.#runningWrite === undefined) return noWait
-    const { at, tickTime, sizeInUnits } = this.#runningWrite
+    const { at, countedTickTimeMs, sizeInStandardWrites } = this.#runningWrite
     // Use the real time if it is shorter than the time in ticks. An idle replica counts many ticks at once,
     // and some of them may be from before the write.
-    const ms = Math.min(this.#options.clock.monotonic() - at, this.#options.tickTime() - tickTime)
-    return { ms, unitMs: ms / sizeInUnits }
+    const ms = Math.min(
+      this.#options.clock.monotonic() - at,
+      this.#options.countedTickTimeMs() - countedTickTimeMs,
+    )
+    return { ms, msPerStandardWrite: ms / sizeInStandardWrites }
   }
 
   get sustainedWait(): DiskWait {
@@ -114,7 +122,7 @@ class WriteTimer {
       const longestFirst = this.#samples.map((sample) => sample[field]).sort((a, b) => b - a)
       return Math.min(newestSample[field], longestFirst[samplesForSustainedSlowness.needed - 1] ?? 0)
     }
-    return { ms: sustainedMsOf('ms'), unitMs: sustainedMsOf('unitMs') }
+    return { ms: sustainedMsOf('ms'), msPerStandardWrite: sustainedMsOf('msPerStandardWrite') }
   }
 
   /**
@@ -122,13 +130,15 @@ class WriteTimer {
    * Undefined before the first write.
    */
   get reportedMs(): number | undefined {
-    if (this.#lastRealMs === undefined && this.#runningWrite === undefined) return undefined
+    if (this.#lastWriteRealTimeMs === undefined && this.#runningWrite === undefined) return undefined
     const now = this.#options.clock.monotonic()
     const recentDurationsMs = this.#samples
       .filter(({ at }) => now - at <= maxAgeMs.reported)
       .map(({ realTimeMs }) => realTimeMs)
     const medianMs = recentDurationsMs.sort((a, b) => a - b)[recentDurationsMs.length >> 1] ?? 0
-    return Math.ceil(Math.max(now - (this.#runningWrite?.at ?? now), this.#lastRealMs ?? 0, medianMs))
+    return Math.ceil(
+      Math.max(now - (this.#runningWrite?.at ?? now), this.#lastWriteRealTimeMs ?? 0, medianMs),
+    )
   }
 }
 
@@ -182,24 +192,24 @@ export class DiskMeter {
   }
 
   /** How long the running write has taken so far. */
-  runningWait(part: DiskPart): DiskWait {
-    if (part === 'log') return this.#logTimer.runningWait
+  runningWait(writeKind: DiskWriteKind): DiskWait {
+    if (writeKind === 'log') return this.#logTimer.runningWait
     // Unlike a write to the log, a write to the state is not scaled by its size. Leaders and followers write
     // equally large batches to their state, so their durations are already comparable.
     const ms = Math.max(this.#levelDbTimer.runningWait.ms, this.#batchTimer.runningWait.ms)
-    return { ms, unitMs: ms }
+    return { ms, msPerStandardWrite: ms }
   }
 
   /** The duration that writes have consistently taken for three seconds or more. */
-  sustainedWait(part: DiskPart): DiskWait {
-    return (part === 'log' ? this.#logTimer : this.#levelDbTimer).sustainedWait
+  sustainedWait(writeKind: DiskWriteKind): DiskWait {
+    return (writeKind === 'log' ? this.#logTimer : this.#levelDbTimer).sustainedWait
   }
 
   /**
    * An upper bound of the current write duration, in whole milliseconds. Undefined before the first write.
    */
-  reportedMs(part: DiskPart): number | undefined {
-    if (part === 'log') return this.#logTimer.reportedMs
+  reportedMs(writeKind: DiskWriteKind): number | undefined {
+    if (writeKind === 'log') return this.#logTimer.reportedMs
     const batchMs = this.#batchTimer.reportedMs
     return batchMs === undefined
       ? this.#levelDbTimer.reportedMs

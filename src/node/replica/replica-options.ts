@@ -35,7 +35,7 @@ export type ReplicaOptions = {
    */
   readonly needsEveryTick: () => boolean
   /** Reports which members have slow disks (see `RaftOptions.disks`). */
-  readonly disks?: PeerDisks | undefined
+  readonly peerDisks?: PeerDisks | undefined
   /** Returns the error message for a command that is too new for some member of the cluster. */
   readonly upgradeRefusal?: (() => string) | undefined
   readonly heartbeatMs: number
@@ -67,7 +67,7 @@ export type ReplicaOptions = {
    * Whether too few voters have enough free disk space for a quorum, as far as this leader knows. The leader
    * then refuses forwarded commands that enlarge the state (rule 27).
    */
-  readonly isFull: () => boolean
+  readonly areDisksFull: () => boolean
   /**
    * Called when the leader's log begins after the end of this node's log, so the node needs a snapshot that
    * reaches at least `index`.
@@ -77,7 +77,7 @@ export type ReplicaOptions = {
    * Installs a snapshot durably: the log then begins after the snapshot, and the snapshot replaces the state.
    * Resolves with the new state machine.
    */
-  readonly install: (base: Snapshot) => Promise<StateMachine>
+  readonly installSnapshot: (base: Snapshot) => Promise<StateMachine>
   /**
    * Called when the cluster has accepted the log that replaces this node's lost log. From then on the replica
    * is an ordinary learner.
@@ -123,6 +123,6 @@ export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftO
     isNewCluster: options.isNewCluster,
     isStateLost: machine === undefined,
     rebuilding: options.rebuilding,
-    disks: options.disks,
+    disks: options.peerDisks,
   }
 }

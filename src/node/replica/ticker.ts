@@ -12,7 +12,7 @@ type TickerOptions = {
   /** Called when `tickCount` ticks have passed. */
   readonly onTicks: (tickCount: number) => void
   /** Returns how many ticks may pass before the next wake-up, which is 1 while work is in progress. */
-  readonly sleepTicks: () => number
+  readonly allowedSleepTicks: () => number
 }
 
 /**
@@ -48,7 +48,7 @@ export class Ticker {
    * ticks to the Raft core before a new message, so that the core's time is current. The sleep's last tick is
    * never included, because the timer reports it.
    */
-  takeElapsed(): number {
+  takeElapsedTicks(): number {
     if (this.#plannedTicks <= 1) return 0
     const uncountedTicks = Math.min(this.#plannedTicks - 1, this.#elapsedTicks()) - this.#countedTicks
     if (uncountedTicks <= 0) return 0
@@ -59,7 +59,7 @@ export class Ticker {
   /** Shortens the current sleep if new work has arrived. Call this after every input. */
   shortenSleep(): void {
     if (this.#plannedTicks <= 1 || this.#cancelTimer === undefined) return
-    const sleepTicks = this.#options.sleepTicks()
+    const sleepTicks = this.#options.allowedSleepTicks()
     const remainingTicks = this.#plannedTicks - this.#elapsedTicks()
     if (sleepTicks < remainingTicks) this.#sleep(sleepTicks)
   }
@@ -78,7 +78,7 @@ export class Ticker {
   #onTimer(): void {
     const tickCount = Math.max(1, this.#elapsedTicks() - this.#countedTicks)
     this.#options.onTicks(tickCount)
-    if (this.#cancelTimer !== undefined) this.#sleep(this.#options.sleepTicks())
+    if (this.#cancelTimer !== undefined) this.#sleep(this.#options.allowedSleepTicks())
   }
 
   /** How many ticks of the current sleep have elapsed, minus the time by which the timer is late. */

@@ -25,10 +25,10 @@ type RestoreDependencies = {
 }
 
 /**
- * `stepTimeoutMs` is the timeout of one restore step with all its attempts. `retryPauseMs` is the pause
+ * `restoreStepTimeoutMs` is the timeout of one restore step with all its attempts. `retryPauseMs` is the pause
  * between attempts.
  */
-const stepTimeoutMs = 60_000
+const restoreStepTimeoutMs = 60_000
 const retryPauseMs = 100
 
 /**
@@ -119,7 +119,7 @@ async function withRetries<T>(
   { isRepeatable }: { readonly isRepeatable: boolean },
   { clock }: RestoreDependencies,
 ): Promise<T> {
-  const deadline = clock.monotonic() + stepTimeoutMs
+  const deadline = clock.monotonic() + restoreStepTimeoutMs
   for (;;) {
     try {
       return await run({ deadline })

@@ -18,11 +18,11 @@ const maxWritesTrackedByName = 1000
  * The string that identifies a store in the queue's locks. For an app's own store it includes the token,
  * because each token sees different keys there.
  */
-export function storeName(store: string, token: string): string {
+export function storeLockName(store: string, token: string): string {
   return store === selfStoreName ? `${store}:${token}` : store
 }
 
-export function keyName(store: string, key: Uint8Array): string {
+export function keyLockName(store: string, key: Uint8Array): string {
   return `${store}/${asBuffer(key).toString('latin1')}`
 }
 
@@ -43,9 +43,9 @@ export function lockNamesWrittenBy(command: Command): WrittenLockNames {
         ? [...command.then, ...command.else].filter(({ type }) => accessOf(type) !== 'read')
         : [command]
     for (const operation of writeOperations) {
-      const store = storeName(operation.store, command.token)
-      if ('key' in operation) lockNames.push(keyName(store, operation.key))
-      lockNames.push(store)
+      const lockNameOfStore = storeLockName(operation.store, command.token)
+      if ('key' in operation) lockNames.push(keyLockName(lockNameOfStore, operation.key))
+      lockNames.push(lockNameOfStore)
     }
   }
   return { lockNames, keyHashes: [] }
@@ -62,20 +62,20 @@ export function matchesWrittenKeyHash({ keyHashes }: WrittenLockNames, name: str
 }
 
 function lockNamesOfWriteSet({ store: name, token, steps }: WriteSetCommand): WrittenLockNames {
-  const store = storeName(name, token)
+  const lockNameOfStore = storeLockName(name, token)
   const writeCount = steps.reduce((sum, { length }) => sum + length, 0)
   if (writeCount <= maxWritesTrackedByName) {
     const lockNames: string[] = []
-    for (const step of steps) for (const { key } of step) lockNames.push(keyName(store, key))
-    if (writeCount > 0) lockNames.push(store)
+    for (const step of steps) for (const { key } of step) lockNames.push(keyLockName(lockNameOfStore, key))
+    if (writeCount > 0) lockNames.push(lockNameOfStore)
     return { lockNames, keyHashes: [] }
   }
-  const storePrefixHash = hashOfName(keyName(store, new Uint8Array()))
+  const storePrefixHash = hashOfName(keyLockName(lockNameOfStore, new Uint8Array()))
   const hashes = new Int32Array(writeCount)
   let at = 0
   for (const step of steps)
     for (const { key } of step) hashes[at++] = key.reduce(mixHashByte, storePrefixHash)
-  return { lockNames: [store], keyHashes: [hashes.sort()] }
+  return { lockNames: [lockNameOfStore], keyHashes: [hashes.sort()] }
 }
 
 /** The 32-bit FNV-1a hash of a name. */

@@ -33,14 +33,14 @@ import {
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
 import type { EncodedWriteSet, ScriptEvaluationStarter, WrittenLockNames } from '../node-api.ts'
 import { ScriptGrouper } from './script-groups.ts'
-import { keyName, lockNamesWrittenBy, matchesWrittenKeyHash, storeName } from './script-names.ts'
+import { keyLockName, lockNamesWrittenBy, matchesWrittenKeyHash, storeLockName } from './script-names.ts'
 
 export type ScriptQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
   /** The functions that can run scripts for this leader. The queue uses the first one. */
   readonly evaluators: ReadonlySet<ScriptEvaluationStarter>
   /** Whether the leader currently refuses commands that enlarge the state, because the disks are full. */
-  readonly isFull: () => boolean
+  readonly areDisksFull: () => boolean
   /** Returns the timestamp that a log entry would get now. */
   readonly logTime: () => number
   readonly clock: Clock
@@ -65,7 +65,7 @@ export function encodeWriteSet(writeSet: WriteSetCommand | undefined): EncodedWr
 type CommandOrigin = {
   readonly peer: string
   readonly incarnation: number
-  acked: number
+  answeredUpToNumber: number
   readonly queuedNumbers: Set<number>
 }
 
@@ -83,7 +83,7 @@ type QueuedWrites = WrittenLockNames & {
 type Script = {
   readonly queuedCommand: QueuedCommand
   readonly command: EvaluateCommand | Extract<KeyLockRequest, { type: 'hold' }>
-  readonly store: string
+  readonly storeLockName: string
   /**
    * The strings that identify the script's keys in the lock table. A script that needs sole access to its
    * store has only the store's name.
@@ -155,7 +155,7 @@ export class ScriptQueue {
    * The log entries up to this index bypassed the queue, so the queue does not know their keys. No script
    * starts until they are applied.
    */
-  #lastUntrackedIndex = 0
+  #lastIndexThatBypassedQueue = 0
   #keyTrackingEndsAt = Number.NEGATIVE_INFINITY
   /** True if a waiting script may have become able to start. */
   #shouldCheckWaitingScripts = false
@@ -201,13 +201,13 @@ export class ScriptQueue {
    */
   accept(batches: readonly CommandBatch[]): boolean {
     const now = this.#options.clock.monotonic()
-    const isTracking = !this.isEmpty || now < this.#keyTrackingEndsAt
+    const isTrackingKeys = !this.isEmpty || now < this.#keyTrackingEndsAt
     const hasScript = batches.some(({ commands }) =>
       commands.some(({ bytes }) => isEvaluateCommand(bytes) || mayBeKeyLock(bytes)),
     )
-    if (!isTracking && !hasScript) return false
-    if (!isTracking) {
-      this.#lastUntrackedIndex = this.#options.log.lastIndex
+    if (!isTrackingKeys && !hasScript) return false
+    if (!isTrackingKeys) {
+      this.#lastIndexThatBypassedQueue = this.#options.log.lastIndex
       this.#origins.clear()
     }
     if (hasScript) this.#keyTrackingEndsAt = now + keyTrackingAfterScriptMs
@@ -233,7 +233,7 @@ export class ScriptQueue {
         bytes += nextCommand.bytes.length
         commands.shift()
         this.#dequeue(nextCommand)
-        const { peer, incarnation, acked } = nextCommand.origin
+        const { peer, incarnation, answeredUpToNumber: acked } = nextCommand.origin
         const lastBatch = batches.at(-1)
         if (lastBatch?.peer === peer && lastBatch.incarnation === incarnation)
           lastBatch.commands.push(nextCommand)
@@ -278,7 +278,7 @@ export class ScriptQueue {
       if (script.waitsForOtherScripts && script.group === undefined && now >= since + script.command.holdMs)
         this.#releaseDeferredWrites(script)
     }
-    if (!this.#shouldCheckWaitingScripts || log.appliedIndex < this.#lastUntrackedIndex) return
+    if (!this.#shouldCheckWaitingScripts || log.appliedIndex < this.#lastIndexThatBypassedQueue) return
     this.#shouldCheckWaitingScripts = false
     for (const scripts of this.#startableGroups()) this.#startGroup(scripts)
   }
@@ -298,7 +298,7 @@ export class ScriptQueue {
     const commands = group.scripts.slice(0, results.length).map((script, at) => {
       const writeSet = results[at]
       this.#scripts.delete(script)
-      if (writeSet === undefined || (writeSet.isGrowing && this.#options.isFull()))
+      if (writeSet === undefined || (writeSet.isGrowing && this.#options.areDisksFull()))
         return { ...script.queuedCommand, bytes: declinedScriptCommand }
       for (const name of writeSet.lockNames) lockNames.push(name)
       keyHashes.push(...writeSet.keyHashes)
@@ -307,7 +307,12 @@ export class ScriptQueue {
     // A script may write keys that it has not declared, and that its group has therefore not locked. If
     // another script has locked such a key, this group's writes must wait for that script.
     const groupLockNames = new Set(
-      group.isOverdue ? [] : group.scripts.flatMap(({ store, lockNames }) => [store, ...lockNames]),
+      group.isOverdue
+        ? []
+        : group.scripts.flatMap(({ storeLockName: lockNameOfStore, lockNames }) => [
+            lockNameOfStore,
+            ...lockNames,
+          ]),
     )
     const isExclusive = !group.isOverdue && group.scripts[0]?.command.isExclusive === true
     const writes = { commands, lockNames, keyHashes, onApplied: resolve }
@@ -352,11 +357,11 @@ export class ScriptQueue {
     const origin = this.#origins.get(originName(batch)) ?? {
       peer,
       incarnation,
-      acked,
+      answeredUpToNumber: acked,
       queuedNumbers: new Set(),
     }
     this.#origins.set(originName(batch), origin)
-    origin.acked = Math.max(origin.acked, acked)
+    origin.answeredUpToNumber = Math.max(origin.answeredUpToNumber, acked)
     return origin
   }
 
@@ -379,12 +384,14 @@ export class ScriptQueue {
       this.#queueWrites(writes, this.#possiblyLockedNames(writes))
       return
     }
-    const store = storeName(command.store, command.token)
-    const lockNames = command.isExclusive ? [store] : command.keys.map((key) => keyName(store, key))
+    const lockNameOfStore = storeLockName(command.store, command.token)
+    const lockNames = command.isExclusive
+      ? [lockNameOfStore]
+      : command.keys.map((key) => keyLockName(lockNameOfStore, key))
     const script: Script = {
       queuedCommand,
       command,
-      store,
+      storeLockName: lockNameOfStore,
       lockNames,
       deferredWrites: [],
       group: undefined,
@@ -513,14 +520,14 @@ export class ScriptQueue {
 
   /** The groups that can start now. No script overtakes an earlier script with which it shares a key. */
   #startableGroups(): Iterable<Script[]> {
-    const blockedNames = new Set<string>()
+    const blockedLockNames = new Set<string>()
     const busyStores = new Set<string>()
     const startableKeyLocks: Script[][] = []
     const grouper = new ScriptGrouper<Script>()
     for (const script of this.#scripts) {
-      const { group, lockNames, store, queuedCommand, command } = script
+      const { group, lockNames, storeLockName: lockNameOfStore, queuedCommand, command } = script
       if (group?.isOverdue === true) continue
-      if (group === undefined && queuedCommand.number <= queuedCommand.origin.acked) {
+      if (group === undefined && queuedCommand.number <= queuedCommand.origin.answeredUpToNumber) {
         // Drop the script. The node that sent it has given up on it, so apply would ignore its writes.
         this.#scripts.delete(script)
         this.#dequeue(queuedCommand)
@@ -529,21 +536,22 @@ export class ScriptQueue {
       }
       this.#lockKeys(script)
       script.waitsForOtherScripts =
-        (command.isExclusive ? busyStores : blockedNames).has(store) ||
-        lockNames.some((name) => blockedNames.has(name))
+        (command.isExclusive ? busyStores : blockedLockNames).has(lockNameOfStore) ||
+        lockNames.some((name) => blockedLockNames.has(name))
       const mustWait = group !== undefined || script.waitsForOtherScripts
       // Grant another node's request to lock keys even while earlier writes of those keys are unapplied. The
       // node learns of the lock from a log entry that follows those writes, so it will have applied them by
       // then.
       if (command.type === 'hold' && !mustWait && !grouper.sharesKeys(script))
         startableKeyLocks.push([script])
-      const hasJoinedGroup =
+      const wasAddedToScriptGroup =
         command.type === 'evaluate' &&
         !mustWait &&
         !lockNames.some((name) => this.#hasUnappliedWrite(name)) &&
         grouper.add(script)
-      if (!hasJoinedGroup || command.isExclusive) for (const name of lockNames) blockedNames.add(name)
-      busyStores.add(store)
+      if (!wasAddedToScriptGroup || command.isExclusive)
+        for (const name of lockNames) blockedLockNames.add(name)
+      busyStores.add(lockNameOfStore)
     }
     return [...grouper.groups, ...startableKeyLocks]
   }

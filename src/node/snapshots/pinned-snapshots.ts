@@ -61,7 +61,7 @@ export class PinnedSnapshots<Snapshot extends PinnableSnapshot> {
    * Returns the pinned snapshot at this log index, and restarts its idle timeout. Throws if it is no longer
    * pinned.
    */
-  use(index: number): Snapshot {
+  getAndKeepAlive(index: number): Snapshot {
     const pinned = this.#pinnedSnapshots.find(({ snapshot }) => snapshot.index === index)
     if (pinned === undefined) throw new Error(`A snapshot at ${index} is no longer available here.`)
     pinned.usedAt = this.#clock.monotonic()

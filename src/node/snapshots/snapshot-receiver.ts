@@ -30,7 +30,7 @@ export type SnapshotReceiverOptions = {
    * Offers a loaded state to the Raft core. Resolves to false if the core no longer needs it. Rejects if the
    * state cannot be opened.
    */
-  readonly offer: (loaded: LoadedSnapshot) => Promise<boolean>
+  readonly offerToRaft: (loaded: LoadedSnapshot) => Promise<boolean>
   /** Returns the lowest index that a useful snapshot must have; undefined if no snapshot is needed. */
   readonly minNeededIndex: () => number | undefined
   readonly clock: Clock
@@ -162,7 +162,8 @@ export class SnapshotReceiver {
   }
 
   async #download(source: MemberId, header: SnapshotHeader): Promise<boolean> {
-    const { minNeededIndex, nextDirectory, openLevel, discard, offer, clock, name, logger } = this.#options
+    const { minNeededIndex, nextDirectory, openLevel, discard, offerToRaft, clock, name, logger } =
+      this.#options
     const minIndex = minNeededIndex()
     if (minIndex === undefined || header.index < minIndex) return false
     const { index, term, configuration, files } = header
@@ -181,7 +182,7 @@ export class SnapshotReceiver {
         { event: logEvents.snapshotReceived, bytes: this.currentSnapshotBytes },
         'the snapshot is complete and synced',
       )
-      isInstalled = await offer({ index, term, configuration, directory, levelDb })
+      isInstalled = await offerToRaft({ index, term, configuration, directory, levelDb })
       return isInstalled
     } catch (error) {
       // Do not retry the download row by row if this node's own disk has failed or is full, because that

@@ -93,7 +93,7 @@ export class SnapshotSender {
   }
 
   /** The lowest index of any snapshot that is being sent. Its receiver will need the log after that index. */
-  get lowestIndex(): number | undefined {
+  get lowestPinnedIndex(): number | undefined {
     const indexes = [...this.#rowSnapshots.indexes, ...this.#fileSnapshots.indexes]
     return indexes.length === 0 ? undefined : Math.min(...indexes)
   }
@@ -111,7 +111,9 @@ export class SnapshotSender {
           return await this.#sendRows(request)
         case 'sendFile':
           return await this.#send(
-            await this.#fileSnapshots.use(request.index).readChunk(request.name, request.offset, chunkBytes),
+            await this.#fileSnapshots
+              .getAndKeepAlive(request.index)
+              .readChunk(request.name, request.offset, chunkBytes),
           )
         default:
           return request satisfies never
@@ -142,7 +144,7 @@ export class SnapshotSender {
   }
 
   async #sendRows({ index, after }: Extract<SnapshotRequest, { type: 'sendChunk' }>): Promise<PeerResponse> {
-    const pinnedSnapshot = this.#rowSnapshots.use(index)
+    const pinnedSnapshot = this.#rowSnapshots.getAndKeepAlive(index)
     const { bytes, crc, next } = await readChunk(pinnedSnapshot, after)
     if (next !== undefined) {
       readAhead(pinnedSnapshot, next)

@@ -16,7 +16,7 @@ import type { LogOptions } from '../../store/wal/wal-options.ts'
 import type { DataDirectory } from './data-directory.ts'
 import type { LostLog } from './lost-log.ts'
 import {
-  type Evidence,
+  type CorruptionEvidence,
   type QuarantineRecord,
   quarantineRecordOf,
   readQuarantineRecord,
@@ -43,7 +43,7 @@ export type LogOnly = {
   readonly wal: Wal
   readonly hardState: HardState
   readonly why: string
-  readonly evidence: Evidence
+  readonly evidence: CorruptionEvidence
 }
 
 /**
@@ -85,7 +85,7 @@ type LogCheck =
 
 type OpenerOptions = DataDirectory & {
   readonly log: LogOptions
-  readonly states: StateDirectories
+  readonly stateDirectories: StateDirectories
   readonly incidentFiles: IncidentFiles
 }
 
@@ -125,7 +125,10 @@ export class StorageOpener {
     }
     // A node creates its Raft log before its LevelDB directory. So if such a directory exists, the log was
     // lost and the node is not new.
-    const leftoverDirectories = [...(await lostLog.movedLogNames()), ...(await this.#options.states.list())]
+    const leftoverDirectories = [
+      ...(await lostLog.movedLogNames()),
+      ...(await this.#options.stateDirectories.list()),
+    ]
     if (leftoverDirectories.length === 0) return { type: 'absent' }
     const why = `The log in ${log.directory} is missing, though ${leftoverDirectories.join(', ')} in ${directory} came from one.`
     return { type: 'corrupt', why }
@@ -173,9 +176,9 @@ export class StorageOpener {
     const why = await uncleanStops.findCorruption(join(this.#options.directory, name))
     if (why !== undefined) return { type: 'corrupt', name, why }
     if (quarantineRecord === undefined) {
-      const state = await this.#options.states.open(name, base.bootstrapRecord, {
+      const state = await this.#options.stateDirectories.open(name, base.bootstrapRecord, {
         wasLeftOpen: uncleanStops.wasLeftOpen,
-        minIndex: base.index,
+        minAppliedIndex: base.index,
       })
       if (state.type === 'intact') return state
     }
@@ -205,7 +208,7 @@ export class StorageOpener {
     await lostLog.moveAside()
     if (salvagedHeader === undefined) {
       if (foundState?.type === 'intact') await foundState.machine.close()
-      const meta = (await this.#options.states.readNewestMeta())?.meta
+      const meta = (await this.#options.stateDirectories.readNewestMeta())?.meta
       return { type: 'logless', clusterId: meta?.clusterId, configuration: meta?.configuration }
     }
     const { base, configuration, hardState } = salvagedHeader.header
@@ -231,7 +234,7 @@ export class StorageOpener {
     // id instead.
     const id = configuration.members.find(({ peer }) => peer === log.node)?.log?.id
     const wal = await Wal.create({ ...log, base, ...(initialRaftState ?? { id }) })
-    const state = await this.#options.states.open(wal.base.directory, wal.base.bootstrapRecord)
+    const state = await this.#options.stateDirectories.open(wal.base.directory, wal.base.bootstrapRecord)
     if (state.type === 'corrupt') throw new Error(state.why)
     return { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
   }
@@ -284,13 +287,13 @@ export class StorageOpener {
     const quarantineRecord = await readQuarantineRecord(this.#options)
     const isUnusable = (name: string) =>
       name === foundState?.name || quarantineRecord === 'corrupt' || quarantineRecord?.directory === name
-    for (const name of await this.#options.states.list()) {
+    for (const name of await this.#options.stateDirectories.list()) {
       if (isUnusable(name)) continue
-      const state = await this.#options.states.open(name, bootstrapRecord)
+      const state = await this.#options.stateDirectories.open(name, bootstrapRecord)
       if (state.type === 'intact') return state
     }
-    const newState = await this.#options.states.open(
-      await this.#options.states.nextUnusedName(undefined),
+    const newState = await this.#options.stateDirectories.open(
+      await this.#options.stateDirectories.nextUnusedName(undefined),
       bootstrapRecord,
     )
     if (newState.type === 'corrupt') throw new Error(newState.why)

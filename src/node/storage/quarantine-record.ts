@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import type { DataPath } from './data-directory.ts'
 
-export type Evidence =
+export type CorruptionEvidence =
   /** A recheck of the reopened state has found that rows are lost. */
   | 'confirmed'
   /**
@@ -22,7 +22,7 @@ export type Evidence =
 export type QuarantineRecord = {
   readonly directory: string
   readonly why: string
-  readonly evidence: Evidence
+  readonly evidence: CorruptionEvidence
 }
 
 const fileName = 'stateless'

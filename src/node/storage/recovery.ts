@@ -35,7 +35,7 @@ type InspectedLog =
       readonly term: number
       readonly configuration: Configuration
       /** The log begins after this index. */
-      readonly base: number
+      readonly baseIndex: number
     }
   | { readonly type: 'lost'; readonly why: string }
 
@@ -63,7 +63,7 @@ export type InspectionResult = {
 /** The result of a recovery. */
 export type RecoveryResult = {
   readonly clusterId: string
-  readonly formerId: string
+  readonly formerClusterId: string
   readonly last: Position
   readonly revision: number
 }
@@ -96,14 +96,14 @@ export async function inspectStoppedNode(
 async function inspectLocked(
   options: RecoveryOptions,
   stateDirectoryNames: readonly string[],
-  acceptsLoss: boolean,
+  acceptsDataLoss: boolean,
 ): Promise<InspectionResult> {
   const { disk, directory, self } = options
   const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
   const { state, salvage } = await findState(options, {
     stateDirectoryNames,
     salvagedHeader,
-    acceptsLoss,
+    acceptsDataLoss,
   })
   const meta = state.type === 'readable' ? state.meta : undefined
   const log = await findLog(options, meta)
@@ -128,9 +128,9 @@ async function inspectLocked(
     ...(isSoleVoter &&
       rebuildingMarker?.memberAhead !== undefined && { witness: rebuildingMarker.memberAhead }),
   }
-  const findings = { self, cluster, clusterId, configuration, log, state, salvage, report }
-  requireRecoverable(findings, { directory, salvagedHeader })
-  return findings
+  const inspection = { self, cluster, clusterId, configuration, log, state, salvage, report }
+  requireRecoverable(inspection, { directory, salvagedHeader })
+  return inspection
 }
 
 const salvageHint =
@@ -141,11 +141,11 @@ async function findState(
   {
     stateDirectoryNames,
     salvagedHeader,
-    acceptsLoss,
+    acceptsDataLoss,
   }: {
     readonly stateDirectoryNames: readonly string[]
     readonly salvagedHeader: SalvagedHeader | undefined
-    readonly acceptsLoss: boolean
+    readonly acceptsDataLoss: boolean
   },
 ): Promise<Pick<InspectionResult, 'state' | 'salvage'>> {
   const base = salvagedHeader?.header.base
@@ -157,7 +157,7 @@ async function findState(
     state: { type: 'readable', name: salvage.name, meta: salvage.meta } as const,
     salvage,
   })
-  if (acceptsLoss) {
+  if (acceptsDataLoss) {
     // If the Raft log is lost, search all LevelDB directories for data. The newest directory may be useless,
     // because a node that has lost its log creates an empty directory next to the corrupt one.
     const hasLog = (await findLog(options, undefined)).type === 'intact'
@@ -168,13 +168,13 @@ async function findState(
     if (salvage !== undefined) return resultOfSalvage(salvage)
   }
   const state = await readState(options, names)
-  if (state.type === 'readable' || acceptsLoss) return { state, salvage: undefined }
+  if (state.type === 'readable' || acceptsDataLoss) return { state, salvage: undefined }
   const salvage = await findSalvage(options, names)
-  const isComplete =
+  const isSalvageComplete =
     salvage?.isComplete === true &&
     salvage.meta.lastApplied >= (base?.index ?? 0) &&
     (await quarantineRecordOf(options, salvage.name))?.evidence !== 'diverged'
-  return isComplete ? resultOfSalvage(salvage) : { state, salvage: undefined }
+  return isSalvageComplete ? resultOfSalvage(salvage) : { state, salvage: undefined }
 }
 
 function reasonIfLost(logOrState: InspectedLog | InspectedState): string {
@@ -278,7 +278,7 @@ async function findLog(options: RecoveryOptions, meta: Meta | undefined): Promis
       last: { index: lastEntry.index, term: lastEntry.term },
       term: (tail.hardState ?? state.hardState).term,
       configuration: lastConfigurationEntry?.configuration ?? state.configuration.configuration,
-      base: state.base.index,
+      baseIndex: state.base.index,
     }
   } catch (error) {
     if (!(error instanceof LogError) || (error.code !== 'corrupt' && error.code !== 'absent')) throw error
@@ -301,20 +301,23 @@ async function openLock({ directory, openLevel }: RecoveryOptions): Promise<Stat
  * crash does not undo it. Rejects if the state turns out to be incomplete, and the node then stays a member
  * of the old cluster.
  */
-export async function recover(target: RecoveryOptions, findings: InspectionResult): Promise<RecoveryResult> {
+export async function recover(
+  target: RecoveryOptions,
+  inspection: InspectionResult,
+): Promise<RecoveryResult> {
   // No failure handler is needed, because a failure also rejects the awaited calls.
   const options: StorageOptions = { ...target, onNotice: () => {}, onFailure: () => {} }
-  if (findings.salvage === undefined) await planFromState(options, target, findings)
-  else await planFromSalvage(target, findings, findings.salvage)
+  if (inspection.salvage === undefined) await planFromState(options, target, inspection)
+  else await planFromSalvage(target, inspection, inspection.salvage)
   // Opening the storage executes the plan.
   const recoveredStorage = await Storage.open(options)
   try {
-    const { opened } = recoveredStorage
-    assert(opened !== undefined, 'a node that was recovered has its log and its state')
-    const { wal, machine } = opened
+    const { logAndState } = recoveredStorage
+    assert(logAndState !== undefined, 'a node that was recovered has its log and its state')
+    const { wal, machine } = logAndState
     return {
       clusterId: machine.clusterId,
-      formerId: findings.clusterId,
+      formerClusterId: inspection.clusterId,
       last: { index: wal.base.index, term: wal.base.term },
       revision: machine.revision,
     }
@@ -326,11 +329,11 @@ export async function recover(target: RecoveryOptions, findings: InspectionResul
 async function planFromState(
   options: StorageOptions,
   target: RecoveryOptions,
-  findings: InspectionResult,
+  inspection: InspectionResult,
 ): Promise<void> {
   const storage = await Storage.open(options)
   try {
-    await writePlan(target.disk, target.directory, await createPlan(storage, target, findings))
+    await writePlan(target.disk, target.directory, await createPlan(storage, target, inspection))
   } catch (cause) {
     throw cause instanceof StateCorruptError
       ? new StateCorruptError(`${cause.message} ${salvageHint}`, { cause })
@@ -358,7 +361,11 @@ async function planFromSalvage(
     // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
     // first revision is computed from the time, and this call throws if that time is implausible.
     revisionAfterLoss({ lastKnownRevision: meta.revision, time: bootstrapRecord.bootstrappedAt })
-    const { copy, name, incarnation } = await copySalvage(options, salvage, bootstrapRecord)
+    const { copyDirectoryName, finalDirectoryName, incarnation } = await copySalvage(
+      options,
+      salvage,
+      bootstrapRecord,
+    )
     const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
     const lastEntry =
       log.type === 'intact' ? log.last : { index: meta.lastApplied, term: meta.lastAppliedTerm }
@@ -366,7 +373,7 @@ async function planFromSalvage(
     const { members } = withSoleVoter(configuration, { peer: self, clusterId })
     await writePlan(disk, directory, {
       bootstrapRecord: { ...bootstrapRecord, clusterId, configuration: { members } },
-      base: { ...lastEntry, directory: name },
+      base: { ...lastEntry, directory: finalDirectoryName },
       term: Math.max(lastEntry.term, log.type === 'intact' ? log.term : 0) + 1,
       incarnation: Math.max(
         incarnation,
@@ -374,7 +381,7 @@ async function planFromSalvage(
         ...members.map(({ since }) => since),
       ),
       aside: await nextOldLogDirectoryName(disk, directory),
-      salvage: { damaged: salvage.name, copy, usesLog: log.type === 'intact' },
+      salvage: { damaged: salvage.name, copy: copyDirectoryName, usesLog: log.type === 'intact' },
     })
   } finally {
     await lock.close()
@@ -384,9 +391,9 @@ async function planFromSalvage(
 async function createPlan(
   storage: Storage,
   options: RecoveryOptions,
-  findings: InspectionResult,
+  inspection: InspectionResult,
 ): Promise<RecoveryPlan> {
-  const { state } = findings
+  const { state } = inspection
   if (storage.bootstrapState.type === 'rebuilding' && state.type === 'readable') {
     const bootstrapRecord = bootstrapRecordOf(state.meta, options.clock.wall())
     // Verify the state before a log is created for it, because a log that follows a corrupt state would be
@@ -394,13 +401,13 @@ async function createPlan(
     await verifyState(options, state.name, bootstrapRecord)
     await storage.join({ bootstrapRecord, configuration: state.meta.configuration, incarnation: 0 })
   }
-  const { opened } = storage
-  if (opened === undefined) {
+  const { logAndState } = storage
+  if (logAndState === undefined) {
     throw new StateCorruptError(
       `There is no intact state in ${options.directory} to recover from: ${storage.logOnly?.why}`,
     )
   }
-  const { wal, machine, hardState } = opened
+  const { wal, machine, hardState } = logAndState
   await machine.verifyRows()
   const { lastIndex: index, terms, configurations, incarnation, base } = wal.recovered
   const term = terms.at(-1)?.term ?? base.term

@@ -52,7 +52,11 @@ export async function copySalvage(
   { disk, directory, self, openLevel, clock }: SalvageOptions,
   salvage: Salvage,
   bootstrapRecord: BootstrapRecord,
-): Promise<{ readonly copy: string; readonly name: string; readonly incarnation: number }> {
+): Promise<{
+  readonly copyDirectoryName: string
+  readonly finalDirectoryName: string
+  readonly incarnation: number
+}> {
   const copyName = 'state.salvaged'
   const path = join(directory, copyName)
   await disk.removeDirectory(path)
@@ -68,8 +72,8 @@ export async function copySalvage(
     await machine.close()
     await disk.syncDirectory(path)
     return {
-      copy: copyName,
-      name: `state-${Math.max(0, ...directoryNumbers) + 1}`,
+      copyDirectoryName: copyName,
+      finalDirectoryName: `state-${Math.max(0, ...directoryNumbers) + 1}`,
       incarnation: machine.incarnationOf(self),
     }
   } catch (error) {

@@ -44,7 +44,7 @@ type OpenOptions = {
    * The lowest index that the state must have applied, because the Raft log begins after it. A state that
    * ends earlier counts as corrupt.
    */
-  readonly minIndex?: number
+  readonly minAppliedIndex?: number
   /** If given, all rows are compared with the digest. */
   readonly verify?: VerifyOptions
 }
@@ -149,7 +149,7 @@ export class StateDirectories {
   async open(
     name: string,
     bootstrapRecord: BootstrapRecord,
-    { wasLeftOpen = false, minIndex = 0, verify }: OpenOptions = {},
+    { wasLeftOpen = false, minAppliedIndex = 0, verify }: OpenOptions = {},
   ): Promise<StateOpenResult> {
     let machine: StateMachine | undefined
     let isOpeningFinished = false
@@ -160,8 +160,8 @@ export class StateDirectories {
         verification: await verifyStateFiles(this.#options, name, { wasLeftOpen }),
       }
       machine = await this.#openMachine(await this.#openLevel(name), bootstrapRecord, () => isOpeningFinished)
-      if (machine.lastApplied < minIndex) {
-        const shortfallText = `it ends with entry ${machine.lastApplied}, and the log begins after entry ${minIndex}`
+      if (machine.lastApplied < minAppliedIndex) {
+        const shortfallText = `it ends with entry ${machine.lastApplied}, and the log begins after entry ${minAppliedIndex}`
         throw new StateCorruptError(
           `The state in ${join(this.#options.directory, name)} is corrupt: ${shortfallText}.`,
         )

@@ -25,11 +25,11 @@ export type RecheckOptions = {
    * its index or filter blocks is corrupt. A snapshot is preferred otherwise: a corrupt index may have made
    * an earlier command miss a row, and so write a wrong result.
    */
-  readonly isLastResort?: boolean
+  readonly hasNoSnapshotSource?: boolean
 }
 
 type RecheckTarget = DataDirectory & {
-  readonly states: StateDirectories
+  readonly stateDirectories: StateDirectories
   /** The header of the Raft log, which names the LevelDB directory to check. That LevelDB must be closed. */
   readonly base: LogBase
 }
@@ -42,11 +42,14 @@ export async function recheckState(
   target: RecheckTarget,
   options: RecheckOptions = {},
 ): Promise<StateOpenResult> {
-  const { states, base, onNotice } = target
+  const { stateDirectories, base, onNotice } = target
   const { signal, knownCorruption } = options
   const reopenedState: StateOpenResult =
     knownCorruption === undefined
-      ? await states.open(base.directory, base.bootstrapRecord, { minIndex: base.index, verify: { signal } })
+      ? await stateDirectories.open(base.directory, base.bootstrapRecord, {
+          minAppliedIndex: base.index,
+          verify: { signal },
+        })
       : { type: 'corrupt', name: base.directory, why: knownCorruption }
   if (reopenedState.type === 'intact') return reopenedState
   try {
@@ -67,8 +70,8 @@ export async function recheckState(
 }
 
 async function copyRowsIfComplete(
-  { disk, directory, clock, states, base }: RecheckTarget,
-  { signal, isLastResort = false }: RecheckOptions,
+  { disk, directory, clock, stateDirectories, base }: RecheckTarget,
+  { signal, hasNoSnapshotSource = false }: RecheckOptions,
 ): Promise<IntactState | undefined> {
   const source = { disk, directory: join(directory, base.directory), clock, signal }
   let corruptionMayHaveHiddenRows = false
@@ -76,13 +79,13 @@ async function copyRowsIfComplete(
     if (loss.type === 'range' && loss.affectsLookups === true) corruptionMayHaveHiddenRows = true
   })
   if (survey?.isComplete !== true || survey.meta.lastApplied < base.index) return undefined
-  if (corruptionMayHaveHiddenRows && !isLastResort) return undefined
-  const name = await states.nextUnusedName(base.directory)
+  if (corruptionMayHaveHiddenRows && !hasNoSnapshotSource) return undefined
+  const name = await stateDirectories.nextUnusedName(base.directory)
   let level: StateLevel | undefined
   try {
-    level = await states.openLevel(name)
+    level = await stateDirectories.openLevel(name)
     await copyState(source, survey, level)
-    return await states.openLoadedState(name, level, base.bootstrapRecord)
+    return await stateDirectories.openLoadedState(name, level, base.bootstrapRecord)
   } catch (error) {
     await level?.close()
     await disk.removeDirectory(join(directory, name))

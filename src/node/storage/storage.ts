@@ -18,7 +18,7 @@ import type { BootstrapRecord } from '../../store/model/bootstrap-record.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { LogOptions } from '../../store/wal/wal-options.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
-import type { Host } from '../config/settings.ts'
+import type { HostEnvironment } from '../config/settings.ts'
 import {
   cannotRestoreOneOfTwoVotersFinding,
   cannotRestoreSoleVoterFinding,
@@ -37,7 +37,7 @@ import {
   StorageOpener,
   type StoragePhase,
 } from './opening.ts'
-import { type Evidence, isDivergence, removeQuarantineRecord } from './quarantine-record.ts'
+import { type CorruptionEvidence, isDivergence, removeQuarantineRecord } from './quarantine-record.ts'
 import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
 import { applyRestoredFlag, type RestoredFlag } from './restored.ts'
@@ -62,7 +62,7 @@ export type StorageOptions = StateDirectoriesOptions & {
   /** True if this process already holds the directory's lock, and keeps it after this storage is closed. */
   readonly isLocked?: boolean | undefined
   /** How the operator runs the nodes, so that an error message can suggest commands that work there. */
-  readonly host?: Host | undefined
+  readonly host?: HostEnvironment | undefined
   readonly restored?: RestoredFlag | undefined
   /** The peer ids of the nodes in the configuration file. */
   readonly configuredPeers?: readonly MemberId[] | undefined
@@ -96,7 +96,7 @@ export class Storage {
    */
   readonly unconfirmedCopyMarker: MarkerFile
   /** The state directories. Get the name for a newly loaded state from `nextStateDirectory`. */
-  readonly states: StateDirectories
+  readonly stateDirectories: StateDirectories
   readonly quarantine: StateQuarantine
   readonly #options: StorageOptions
   readonly #valueFileRestorer: ValueFileRestorer
@@ -110,7 +110,7 @@ export class Storage {
    * peers may trigger them concurrently.
    */
   #pendingInitialization: Promise<void> | undefined
-  #pendingFirstTerm: Promise<void> | undefined
+  #pendingFirstTermWrite: Promise<void> | undefined
   /**
    * Runs `renewLogIdentity` and `recordLogAdmitted` one at a time. After one call has failed, all later calls
    * are rejected, because the log's id may then not match the marker file `rebuilding`. `recordLogAdmitted`
@@ -136,11 +136,11 @@ export class Storage {
     const repairs = () => this.#openIncidentFiles.repairs
     this.quarantine = new StateQuarantine({ ...options, repairs })
     this.#valueFileRestorer = new ValueFileRestorer({
-      machine: () => this.opened?.machine,
+      machine: () => this.logAndState?.machine,
       onNotice,
       repairs,
     })
-    this.states = new StateDirectories(options, this.reserve)
+    this.stateDirectories = new StateDirectories(options, this.reserve)
   }
 
   /**
@@ -169,11 +169,11 @@ export class Storage {
         bootstrapRecord: phase.wal.base.bootstrapRecord,
         begun: phase.hardState.term > 0,
       }
-    const { rebuilding } = this
+    const { rebuildingMarker } = this
     const { clusterId, configuration } = phase
-    return rebuilding === undefined
+    return rebuildingMarker === undefined
       ? { type: 'empty' }
-      : { type: 'rebuilding', why: rebuilding.why, clusterId, configuration }
+      : { type: 'rebuilding', why: rebuildingMarker.why, clusterId, configuration }
   }
 
   /** The log, with or without its state; undefined until the node has bootstrapped or joined a cluster. */
@@ -182,20 +182,20 @@ export class Storage {
   }
 
   /** The log and the state; undefined unless both exist and are intact. */
-  get opened(): LogAndState | undefined {
+  get logAndState(): LogAndState | undefined {
     return this.#phase.type === 'open' ? this.#phase : undefined
   }
 
   /** Whether the rows of the state were known to be verified before it was opened. */
   get verification(): Verification {
-    assert(this.opened !== undefined, 'only an open state has a verification')
-    return this.states.verification(this.opened.wal.base.directory)
+    assert(this.logAndState !== undefined, 'only an open state has a verification')
+    return this.stateDirectories.verification(this.logAndState.wal.base.directory)
   }
 
   /** Records that all rows of the open state have been read and match its digest. */
   async recordRowsVerified(): Promise<void> {
-    if (this.opened === undefined) return
-    await this.states.recordRowsVerified(this.opened.wal.base.directory)
+    if (this.logAndState === undefined) return
+    await this.stateDirectories.recordRowsVerified(this.logAndState.wal.base.directory)
   }
 
   /** The log alone, while the state is lost; otherwise undefined. */
@@ -207,7 +207,7 @@ export class Storage {
    * The content of the file `rebuilding`. It is defined from the creation of a new Raft log until the cluster
    * has accepted that log.
    */
-  get rebuilding(): LogReplacement | undefined {
+  get rebuildingMarker(): LogReplacement | undefined {
     return this.#incidentFiles?.lostLog.marker
   }
 
@@ -242,16 +242,16 @@ export class Storage {
     await this.unconfirmedCopyMarker.read()
     // If the data is empty or is being rebuilt from the Raft log, the node must catch up before it serves any
     // read.
-    if (this.opened?.machine.lastApplied === 0 || this.quarantine.keepsCorruptState)
+    if (this.logAndState?.machine.lastApplied === 0 || this.quarantine.keepsCorruptState)
       await this.catchingUpMarker.set()
-    if (this.opened !== undefined) await this.#incidentFiles.uncleanStops.recordOpened()
+    if (this.logAndState !== undefined) await this.#incidentFiles.uncleanStops.recordOpened()
   }
 
   #createOpener(): StorageOpener {
     return new StorageOpener({
       ...this.#options,
       log: this.#logOptions(),
-      states: this.states,
+      stateDirectories: this.stateDirectories,
       incidentFiles: this.#openIncidentFiles,
     })
   }
@@ -275,7 +275,7 @@ export class Storage {
     if (index > 0) return
     const newDirectory = await this.nextStateDirectory()
     await wal.install({ directory: newDirectory, index, term, configuration })
-    const state = await this.states.open(newDirectory, bootstrapRecord)
+    const state = await this.stateDirectories.open(newDirectory, bootstrapRecord)
     if (state.type === 'corrupt') throw new Error(state.why)
     this.#phase = { type: 'open', wal, machine: state.machine, hardState }
   }
@@ -307,9 +307,7 @@ export class Storage {
     const hasUnknownNodes = configuredPeers.some((peer) => !members.some((member) => member.peer === peer))
     if (members.every((member) => !member.voter || member === ownMember)) {
       const replicas = members.filter((member) => member !== ownMember).map(({ id }) => id)
-      throw new FindingError(
-        cannotRestoreSoleVoterFinding(restoredCopy, { hasGrown: hasUnknownNodes, replicas }),
-      )
+      throw new FindingError(cannotRestoreSoleVoterFinding(restoredCopy, { hasUnknownNodes, replicas }))
     }
     const otherVoter = hasUnknownNodes ? undefined : this.#otherVoterInClusterOfTwo(members)
     if (otherVoter !== undefined)
@@ -324,7 +322,7 @@ export class Storage {
   #otherVoterInClusterOfTwo(members: readonly Member[]): Member | undefined {
     const { self } = this.#options
     const isClusterOfTwoVoters = members.length === 2 && members.every(({ voter }) => voter)
-    if (!isClusterOfTwoVoters || this.rebuilding !== undefined) return undefined
+    if (!isClusterOfTwoVoters || this.rebuildingMarker !== undefined) return undefined
     return members.find(({ peer }) => peer !== self)
   }
 
@@ -358,7 +356,7 @@ export class Storage {
       // Remove only older states. A newer directory may hold a snapshot that is about to be installed.
       const directoryInUse = this.#replacedDirectory ?? this.log?.wal.base.directory
       if (directoryInUse !== undefined)
-        await this.states.removeUnneeded(
+        await this.stateDirectories.removeUnneeded(
           (name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse),
         )
     })
@@ -368,7 +366,7 @@ export class Storage {
 
   /** Returns the name of a new directory for a state that will be loaded. */
   nextStateDirectory(): Promise<string> {
-    return this.states.nextUnusedName(this.log?.wal.base.directory)
+    return this.stateDirectories.nextUnusedName(this.log?.wal.base.directory)
   }
 
   /**
@@ -376,9 +374,9 @@ export class Storage {
    * after a restart too. Rejects with the error that stops the node if the node has already repaired itself
    * within the last hour.
    */
-  async quarantineState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
+  async quarantineState(why: string, evidence: CorruptionEvidence = 'confirmed'): Promise<void> {
     await this.#valueFileRestorer.idle
-    const logAndState = this.opened
+    const logAndState = this.logAndState
     assert(logAndState !== undefined, 'only an open state can be lost')
     const { wal, machine, hardState } = logAndState
     if (evidence === 'diverged') this.#refuseSecondReplay(logAndState)
@@ -413,13 +411,16 @@ export class Storage {
   async recheckState(options: RecheckOptions): Promise<StateOpenResult> {
     assert(this.logOnly?.evidence !== 'diverged', 'no check clears a state that has diverged')
     await this.#closeState()
-    return recheckState({ ...this.#options, states: this.states, base: this.#openLog.wal.base }, options)
+    return recheckState(
+      { ...this.#options, stateDirectories: this.stateDirectories, base: this.#openLog.wal.base },
+      options,
+    )
   }
 
   /** Continues with the state that `recheckState` has reopened in the same directory. */
   resumeWithState(machine: StateMachine): void {
-    assert(this.opened !== undefined, 'a state that is opened again was open')
-    this.#phase = { ...this.opened, machine }
+    assert(this.logAndState !== undefined, 'a state that is opened again was open')
+    this.#phase = { ...this.logAndState, machine }
   }
 
   /**
@@ -434,7 +435,7 @@ export class Storage {
     // Files with large values may have been deleted while this process has them open. Write them again before
     // closing them, because closing would lose their bytes.
     await this.restoreValueFiles()
-    await this.opened?.machine.close()
+    await this.logAndState?.machine.close()
   }
 
   /** Closes and removes a loaded state that is not needed. */
@@ -448,7 +449,7 @@ export class Storage {
    * an install cannot be undone (rule 6).
    */
   openSnapshot(directory: string, level: StateLevel): Promise<IntactState> {
-    return this.states.openLoadedState(directory, level, this.#openLog.wal.base.bootstrapRecord)
+    return this.stateDirectories.openLoadedState(directory, level, this.#openLog.wal.base.bootstrapRecord)
   }
 
   /** Closes a state that will not be installed, and removes it unless the log refers to it. */
@@ -468,7 +469,7 @@ export class Storage {
     if (name === wal.base.directory) await removeQuarantineRecord(this.#options)
     this.#replacedDirectory = wal.base.directory
     await wal.install(newBase)
-    await this.opened?.machine.close()
+    await this.logAndState?.machine.close()
     this.#replacedDirectory = undefined
     const logAndState = { type: 'open', wal, machine, hardState } as const
     this.#phase = logAndState
@@ -486,8 +487,9 @@ export class Storage {
     const directoryInLog = wal.base.directory
     await this.quarantine.endIfReplaced(wal)
     const mayHaveUniqueData = (name: string) =>
-      this.rebuilding !== undefined && stateDirectoryNumberOf(name) < stateDirectoryNumberOf(directoryInLog)
-    await this.states.removeUnneeded((name) => name === directoryInLog || mayHaveUniqueData(name))
+      this.rebuildingMarker !== undefined &&
+      stateDirectoryNumberOf(name) < stateDirectoryNumberOf(directoryInLog)
+    await this.stateDirectories.removeUnneeded((name) => name === directoryInLog || mayHaveUniqueData(name))
   }
 
   // ── bootstrapping and joining ────────────────────────────────────────────────────────────────────────────
@@ -558,12 +560,12 @@ export class Storage {
 
   /** Ends the bootstrap by writing term 1 durably. From then on this node may vote. */
   finishBootstrap(): Promise<void> {
-    this.#pendingFirstTerm ??= this.#writeFirstTerm()
-    return this.#pendingFirstTerm
+    this.#pendingFirstTermWrite ??= this.#writeFirstTerm()
+    return this.#pendingFirstTermWrite
   }
 
   async #writeFirstTerm(): Promise<void> {
-    const logAndState = this.opened
+    const logAndState = this.logAndState
     assert(logAndState !== undefined, 'only a bootstrapped node begins')
     if (logAndState.hardState.term > 0) return
     const hardState: HardState = { term: 1, votedFor: undefined }

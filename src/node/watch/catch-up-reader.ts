@@ -22,7 +22,7 @@ import type { WatchEnd, WatchEvent } from '../node-api.ts'
 import type { CatchUpScheduler } from './catch-up-scheduler.ts'
 import { keyAsLatin1, type WatchedRange } from './watch-filter.ts'
 import type { WatchIndex } from './watch-index.ts'
-import { progressMs, type Watcher } from './watcher.ts'
+import { progressIntervalMs, type Watcher } from './watcher.ts'
 
 /**
  * A stream's last page of past changes counts as small if it has fewer events than this. After a small page
@@ -111,7 +111,7 @@ export class CatchUpReader {
       if (watcher.endReason === undefined && watcher.fellBehindAt === undefined) {
         watcher.dropEventsThrough(position.revision)
         watcher.isLive = true
-        watcher.nextProgressAt = this.#options.clock.monotonic() + progressMs
+        watcher.nextProgressAt = this.#options.clock.monotonic() + progressIntervalMs
         yield [progressEventOf(position.revision)]
         return
       }
@@ -224,7 +224,7 @@ export class CatchUpReader {
     span: ChangeSpan,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const deadline = this.#options.clock.monotonic() + maxReadMs
-    let progressAt = this.#options.clock.monotonic() + progressMs
+    let nextProgressAt = this.#options.clock.monotonic() + progressIntervalMs
     let lastSentRevision = span.after.revision
     const iterator = pages[Symbol.asyncIterator]()
     try {
@@ -237,8 +237,8 @@ export class CatchUpReader {
         lastSentRevision = events.at(-1)?.revision ?? lastSentRevision
         // A progress event names the last complete revision. Send none after a part of the next revision was
         // sent, because it would move the client's position backwards.
-        const isProgressDue = now >= progressAt && through >= lastSentRevision
-        if (isProgressDue) progressAt = now + progressMs
+        const isProgressDue = now >= nextProgressAt && through >= lastSentRevision
+        if (isProgressDue) nextProgressAt = now + progressIntervalMs
         const watchEvents: WatchEvent[] = mapAndClear(events, (event) => watcher.eventOf(event))
         if (isProgressDue) watchEvents.push(progressEventOf(through))
         // If the page is empty, tell the stream's consumer to release the memory that it has reserved for the
@@ -268,7 +268,7 @@ export class CatchUpReader {
     const { token } = watcher.query
     const ticket = this.#scheduler.requestSlot({ team: this.#options.teamOf(token), token }, firstRevision)
     try {
-      yield* watcher.yieldKeepAlivesUntil(ticket.slotGranted.promise)
+      yield* watcher.yieldKeepAlivesUntil(ticket.mayReserveMemory.promise)
       if (watcher.endReason !== undefined) return undefined
       yield* pageReservationEvents(watcher)
       const pageRead = this.#scheduler.read(

@@ -35,22 +35,22 @@ const pauseAfterPage = { turns: 8, ms: 20 } as const
 const diskStallMs = 5000
 
 /** A stream's position in the scheduler's queues, for one page. */
-export type Ticket = {
+export type PageReadTicket = {
   readonly team: string
   readonly token: string
   /**
    * Resolves when the stream has got one of its team's slots. The stream then reserves memory, and calls
    * `read`.
    */
-  readonly slotGranted: PromiseWithResolvers<void>
+  readonly mayReserveMemory: PromiseWithResolvers<void>
 }
 
 type TeamQueue = {
-  readonly waitingTickets: FairQueue<Ticket>
+  readonly waitingTickets: FairQueue<PageReadTicket>
   /**
    * The team's streams that may now reserve memory for a page, each with the time at which it got that slot.
    */
-  readonly slots: Map<Ticket, number>
+  readonly slotGrantedAtByTicket: Map<PageReadTicket, number>
 }
 
 /** Reads a page, and resolves with true if the page was small. Never rejects. */
@@ -69,16 +69,16 @@ export class CatchUpScheduler {
   readonly #options: CatchUpSchedulerOptions
   /** The teams that have a slot or wait for one, by name. */
   readonly #teams = new Map<string, TeamQueue>()
-  readonly #readQueue = new FairQueue<Ticket>()
+  readonly #readQueue = new FairQueue<PageReadTicket>()
   /** The read function of each ticket whose read waits or runs. */
-  readonly #pageReaders = new Map<Ticket, PageReader>()
+  readonly #pageReaders = new Map<PageReadTicket, PageReader>()
   #isRunning = false
   /**
    * The ticket of the watch stream that is reading a page. The ticket stays at the head of `#readQueue` until
    * the pause after that page ends. So another team that arrives during the pause is served before this
    * team's next stream.
    */
-  #currentTicket: Ticket | undefined
+  #currentTicket: PageReadTicket | undefined
   /** Resolves when the latest flush of the state to disk that a stream waits for has finished. */
   #latestFlush: Promise<unknown> = Promise.resolve()
   /** The flushes that streams wait for, with the time at which each wait began. The oldest is first. */
@@ -118,9 +118,12 @@ export class CatchUpScheduler {
    * Queues a watch stream for one of its team's slots, which allows the stream to reserve memory for a page.
    * `revision` is the first revision that the stream needs. The caller must call `releaseTicket` afterwards.
    */
-  requestSlot({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
-    const ticket = { team, token, slotGranted: Promise.withResolvers<void>() }
-    const teamQueue = this.#teams.get(team) ?? { waitingTickets: new FairQueue<Ticket>(), slots: new Map() }
+  requestSlot({ team, token }: Pick<PageReadTicket, 'team' | 'token'>, revision: number): PageReadTicket {
+    const ticket = { team, token, mayReserveMemory: Promise.withResolvers<void>() }
+    const teamQueue = this.#teams.get(team) ?? {
+      waitingTickets: new FairQueue<PageReadTicket>(),
+      slotGrantedAtByTicket: new Map(),
+    }
     this.#teams.set(team, teamQueue)
     teamQueue.waitingTickets.push(String(revision), ticket)
     this.#grantSlots(team, teamQueue)
@@ -132,7 +135,11 @@ export class CatchUpScheduler {
    * if the ticket is released before that call. After a page for which `isSmall` is true, the scheduler
    * pauses for only one turn of the event loop.
    */
-  read<Page>(ticket: Ticket, readPage: () => Promise<Page>, isSmall: (page: Page) => boolean): Promise<Page> {
+  read<Page>(
+    ticket: PageReadTicket,
+    readPage: () => Promise<Page>,
+    isSmall: (page: Page) => boolean,
+  ): Promise<Page> {
     const { promise, resolve } = Promise.withResolvers<Page>()
     this.#readQueue.push(ticket.team, ticket)
     this.#pageReaders.set(ticket, () => {
@@ -146,13 +153,13 @@ export class CatchUpScheduler {
   }
 
   /** Removes a ticket from the queues, and frees its slot. It may be called more than once. */
-  releaseTicket(ticket: Ticket): void {
+  releaseTicket(ticket: PageReadTicket): void {
     if (ticket !== this.#currentTicket) this.#readQueue.delete(ticket)
     this.#pageReaders.delete(ticket)
     const teamQueue = this.#teams.get(ticket.team)
     if (teamQueue === undefined) return
     teamQueue.waitingTickets.delete(ticket)
-    teamQueue.slots.delete(ticket)
+    teamQueue.slotGrantedAtByTicket.delete(ticket)
     this.#grantSlots(ticket.team, teamQueue)
   }
 
@@ -162,7 +169,7 @@ export class CatchUpScheduler {
    */
   tick(): void {
     const now = this.#options.clock.monotonic()
-    const slots = [...this.#teams.values()].flatMap((team) => [...team.slots])
+    const slots = [...this.#teams.values()].flatMap((team) => [...team.slotGrantedAtByTicket])
     for (const [ticket, slotGrantedAt] of slots) {
       if (this.#pageReaders.has(ticket) || now - slotGrantedAt < maxMemoryWaitInSlotMs) continue
       this.#grantWithoutSlots(ticket)
@@ -175,23 +182,23 @@ export class CatchUpScheduler {
    * left, so each of its streams would block a slot while it waits for memory, and delay the team's other
    * tokens.
    */
-  #grantWithoutSlots({ team, token }: Ticket): void {
+  #grantWithoutSlots({ team, token }: PageReadTicket): void {
     const waitingTickets = this.#teams.get(team)?.waitingTickets
     for (const ticket of waitingTickets ?? []) {
       if (ticket.token !== token) continue
       waitingTickets?.delete(ticket)
-      ticket.slotGranted.resolve()
+      ticket.mayReserveMemory.resolve()
     }
   }
 
-  #grantSlots(team: string, { waitingTickets, slots }: TeamQueue): void {
-    while (slots.size < pageSlotsPerTeam) {
+  #grantSlots(team: string, { waitingTickets, slotGrantedAtByTicket }: TeamQueue): void {
+    while (slotGrantedAtByTicket.size < pageSlotsPerTeam) {
       const ticket = waitingTickets.shift()
       if (ticket === undefined) break
-      slots.set(ticket, this.#options.clock.monotonic())
-      ticket.slotGranted.resolve()
+      slotGrantedAtByTicket.set(ticket, this.#options.clock.monotonic())
+      ticket.mayReserveMemory.resolve()
     }
-    if (slots.size === 0) this.#teams.delete(team)
+    if (slotGrantedAtByTicket.size === 0) this.#teams.delete(team)
   }
 
   async #serveReads(): Promise<void> {

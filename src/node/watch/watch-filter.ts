@@ -14,7 +14,7 @@ export class WatchFilter {
    * The length in bytes of the key prefix that separates one user or bot from the others in an app's store.
    * The watcher does not see this prefix.
    */
-  readonly namespaceBytes: number
+  readonly namespacePrefixLength: number
   /** The watched ranges in byte order. No range covers another. */
   readonly ranges: readonly WatchedRange[]
   /** The watched keys and prefixes as they are stored, as strings with one character per byte. */
@@ -22,7 +22,7 @@ export class WatchFilter {
   readonly prefixes: readonly string[]
 
   constructor(namespace: Uint8Array, { prefixes, keys }: WatchedKeys) {
-    this.namespaceBytes = namespace.length
+    this.namespacePrefixLength = namespace.length
     this.ranges = disjointRanges(prefixes.length + keys.length === 0 ? [Buffer.alloc(0)] : prefixes, keys)
     const storedKeysOf = (type: WatchedRange['type']) =>
       this.ranges

@@ -21,7 +21,7 @@ import { WaitingEvents } from './waiting-events.ts'
 import { authorize, reauthorize } from './watch-access.ts'
 import { keyAsLatin1 } from './watch-filter.ts'
 import { Multimap, WatchIndex } from './watch-index.ts'
-import { progressMs, Watcher } from './watcher.ts'
+import { progressIntervalMs, Watcher } from './watcher.ts'
 
 /** The parts of the state machine that the hub needs. */
 export type WatchedState = ReadableState & Pick<StateMachine, 'follow'>
@@ -51,7 +51,7 @@ export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock
  */
 const minDeliveryFractionPerRevision = 1 / 20
 
-const streamsPerTurn = 64
+const streamsWokenPerEventLoopTurn = 64
 
 /**
  * A node without a leader ends its streams after this many milliseconds, because it cannot learn whether
@@ -96,7 +96,7 @@ export class WatchHub {
 
   constructor(options: WatchHubOptions) {
     this.#options = { ...defaults, ...options }
-    this.#wakeUpQueue = new YieldQueue(options.clock, { callersPerTurn: streamsPerTurn })
+    this.#wakeUpQueue = new YieldQueue(options.clock, { callersPerTurn: streamsWokenPerEventLoopTurn })
     this.#leaderSeenAt = options.clock.monotonic()
     const waitForApply = (): Promise<void> | undefined => this.#state?.reads.waitForLargeCommand()
     this.#scheduler = new CatchUpScheduler({ clock: options.clock, waitForApply })
@@ -143,7 +143,7 @@ export class WatchHub {
     this.#state = state
     this.#unsubscribeFromState =
       state?.follow({
-        onChanges: (events, expectedChanges) => this.#onChanges(events, expectedChanges),
+        onChanges: (events, expectedChangesInRevision) => this.#onChanges(events, expectedChangesInRevision),
         wantsStore: (store) => this.#liveWatchers.has(store) || this.#watchersAwaitingRevisionEnd.size > 0,
         onRestored: (revision) => {
           this.#lastRestoreRevision = revision
@@ -205,7 +205,7 @@ export class WatchHub {
       // A node whose disk hangs sends no keep-alives, so that its clients switch to another node.
       else if (!watcher.isLive && !isStalled) watcher.requestKeepAlive()
       else continue
-      watcher.nextProgressAt = now + progressMs
+      watcher.nextProgressAt = now + progressIntervalMs
     }
   }
 
@@ -288,10 +288,10 @@ export class WatchHub {
 
   // ── events ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-  #onChanges(events: readonly ChangeEvent[], expectedChanges: number): void {
+  #onChanges(events: readonly ChangeEvent[], expectedChangesInRevision: number): void {
     for (const event of events) {
       if (event.n === 1) this.#eventsQueuedForRevision = 0
-      if (this.#liveWatchers.has(event.store)) this.#publish(event, expectedChanges)
+      if (this.#liveWatchers.has(event.store)) this.#publish(event, expectedChangesInRevision)
       if (!event.last || this.#watchersAwaitingRevisionEnd.size === 0) continue
       // Send a progress event now. Otherwise these watchers would learn only seconds later that the revision
       // is complete.
@@ -300,13 +300,13 @@ export class WatchHub {
     }
   }
 
-  #publish(event: ChangeEvent, expectedChanges: number): void {
+  #publish(event: ChangeEvent, expectedChangesInRevision: number): void {
     // Limit the queued events in proportion to the revision's progress. A revision that would exceed
     // `maxDeliveries` then stops live delivery early, since its watchers would have to read the rest from
     // disk anyway.
     const deliveryLimit =
       this.#options.maxDeliveries *
-      Math.min(1, Math.max(minDeliveryFractionPerRevision, event.n / expectedChanges))
+      Math.min(1, Math.max(minDeliveryFractionPerRevision, event.n / expectedChangesInRevision))
     this.#liveWatchers.forEachWatcherOf(event.store, keyAsLatin1(event.key), (watcher) => {
       const mustReadRestFromDisk =
         event.n > 1 && (this.#eventsQueuedForRevision >= deliveryLimit || watcher.isHalfFull)
@@ -372,8 +372,8 @@ export class WatchHub {
     const abort = () => watcher.end('gone')
     signal?.addEventListener('abort', abort, { once: true })
     if (signal?.aborted === true) abort()
-    watcher.nextProgressAt = this.#options.clock.monotonic() + progressMs
-    this.#updateGroups(watcher, 'add')
+    watcher.nextProgressAt = this.#options.clock.monotonic() + progressIntervalMs
+    this.#updateWatcherIndexes(watcher, 'add')
     // The state, the tokens and the stores may all have changed between the request and the first read of the
     // stream.
     if (this.#state !== state) watcher.end({ type: 'closing' })
@@ -414,7 +414,7 @@ export class WatchHub {
       signal?.removeEventListener('abort', abort)
       watcher.end('gone')
       watcher.takeEvents()
-      this.#updateGroups(watcher, 'delete')
+      this.#updateWatcherIndexes(watcher, 'delete')
       this.#liveWatchers.remove(watcher)
     }
   }
@@ -427,7 +427,7 @@ export class WatchHub {
     return this.#wakeUpQueue.wait()
   }
 
-  #updateGroups(watcher: Watcher, change: 'add' | 'delete'): void {
+  #updateWatcherIndexes(watcher: Watcher, change: 'add' | 'delete'): void {
     const { store, query } = watcher
     this.#watchers[change](watcher)
     this.#watchersByToken[change](query.token, watcher)

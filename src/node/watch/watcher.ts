@@ -11,7 +11,7 @@ import type { WatchFilter } from './watch-filter.ts'
  * How often a watch stream gets a progress event or a keep-alive, in milliseconds. Clients are promised one
  * every 5 s. The interval is a second shorter, because the watch hub checks it only once a second.
  */
-export const progressMs = 4000
+export const progressIntervalMs = 4000
 
 /** A change as a watcher sees it. */
 type KeyEvent = Extract<WatchEvent, { readonly key: Uint8Array }>
@@ -210,7 +210,7 @@ export class Watcher {
     const isOnlyChange = n === 1 && last
     const commonFields = {
       id: isOnlyChange ? { revision } : { revision, n },
-      key: key.subarray(this.filter.namespaceBytes),
+      key: key.subarray(this.filter.namespacePrefixLength),
       revision,
       last: last && !isOnlyChange,
       time,
@@ -235,7 +235,7 @@ export class Watcher {
   #cachedEventOf(change: ChangeEvent): KeyEvent {
     // Do not share the event if the store is divided among the users of an app. Each user sees the keys
     // without that user's prefix, and has few watchers, so a cache would not help.
-    if (this.filter.namespaceBytes > 0) return this.eventOf(change)
+    if (this.filter.namespacePrefixLength > 0) return this.eventOf(change)
     const eventCache = this.query.values ? eventCaches.withValues : eventCaches.withoutValues
     let event = eventCache.get(change)
     if (event === undefined) {

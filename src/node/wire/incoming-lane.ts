@@ -8,8 +8,8 @@ import {
   decodeGreeting,
   decodePeerMessage,
   encodeGreeting,
-  type Link,
   type PeerRefusal,
+  type SenderAndReceiver,
   WireError,
 } from './wire.ts'
 
@@ -25,7 +25,7 @@ export type IncomingDependencies = {
   readonly onHello: (hello: Hello) => void
   readonly message: (message: PeerMessage, hello: Hello) => void
   /** Called when a part of a longer message arrives. */
-  readonly progress: () => void
+  readonly onPartialMessage: () => void
   /** Called after this node has refused the peer and sent it the reason. */
   readonly refused: (refusal: PeerRefusal) => void
   /** Called when the stream was reset because it carried invalid data, or no hello. */
@@ -33,7 +33,7 @@ export type IncomingDependencies = {
 }
 
 export class IncomingLane implements ByteStreamEvents {
-  readonly #link: Link
+  readonly #senderAndReceiver: SenderAndReceiver
   readonly #deps: IncomingDependencies
   readonly #reader: FrameReader
   readonly #helloTimer: NodeJS.Timeout
@@ -41,8 +41,8 @@ export class IncomingLane implements ByteStreamEvents {
   #peerHello: Hello | undefined
   #hasEnded = false
 
-  constructor(lane: Lane, link: Link, deps: IncomingDependencies) {
-    this.#link = link
+  constructor(lane: Lane, senderAndReceiver: SenderAndReceiver, deps: IncomingDependencies) {
+    this.#senderAndReceiver = senderAndReceiver
     this.#deps = deps
     this.#reader = new FrameReader({ maxMessageBytes: laneBounds[lane].messageBytes })
     this.#helloTimer = setTimeout(() => this.#fail(new WireError('no hello arrived')), helloTimeoutMs)
@@ -57,7 +57,7 @@ export class IncomingLane implements ByteStreamEvents {
     if (this.#hasEnded) return
     this.#deps.onBytes()
     try {
-      this.#reader.push(chunk, { message: this.#onMessage, onPartialMessage: this.#deps.progress })
+      this.#reader.push(chunk, { message: this.#onMessage, onPartialMessage: this.#deps.onPartialMessage })
     } catch (error) {
       // Any other error is a bug in the code that handled the message, not a fault of the peer.
       if (!(error instanceof FramingError || error instanceof WireError)) throw error
@@ -76,7 +76,7 @@ export class IncomingLane implements ByteStreamEvents {
     // A chunk may contain more frames after the one that ended the stream.
     if (this.#hasEnded) return
     if (this.#peerHello === undefined) this.#handleGreeting(bytes)
-    else this.#deps.message(decodePeerMessage(bytes, this.#link), this.#peerHello)
+    else this.#deps.message(decodePeerMessage(bytes, this.#senderAndReceiver), this.#peerHello)
   }
 
   #handleGreeting(bytes: Buffer): void {

@@ -12,7 +12,7 @@ import { encodedSize, readEntry, writeEntry } from '../../store/wal/wal-format.t
 import { uint53Bytes, WireError, type WireReader, type WireWriter } from './wire-bytes.ts'
 
 /** The sender and the receiver of a message, as the connection has authenticated them. */
-export type Link = { readonly from: MemberId; readonly to: MemberId }
+export type SenderAndReceiver = { readonly from: MemberId; readonly to: MemberId }
 
 /** The codec of one field. `size` is a function if the size depends on the value. */
 type FieldCodec<Value> = {
@@ -84,7 +84,7 @@ type FieldCodecsOf<Body> = { readonly [Name in Exclude<keyof Body, 'type'>]-?: F
  * byte is never reused.
  */
 const messageFormats: {
-  readonly [Body in MessageBody as Body['type']]: readonly [byte: number, fields: FieldCodecsOf<Body>]
+  readonly [Body in MessageBody as Body['type']]: readonly [typeByte: number, fields: FieldCodecsOf<Body>]
 } = {
   preVote: [1, { lastIndex: uint53, lastTerm: uint53 }],
   requestVote: [2, { lastIndex: uint53, lastTerm: uint53, transfer: flagField }],
@@ -107,7 +107,7 @@ const messageFormats: {
 /** The format of one type of message from `messageFormats`, precomputed for fast encoding and decoding. */
 type MessageLayout = {
   readonly type: Message['type']
-  readonly byte: number
+  readonly typeByte: number
   readonly fields: readonly NamedFieldCodec[]
   /** The size of the term and of all fixed-size fields, in bytes. */
   readonly fixedBytes: number
@@ -116,19 +116,19 @@ type MessageLayout = {
 
 type NamedFieldCodec = FieldCodec<unknown> & { readonly name: keyof Message }
 
-const layouts = Object.entries(messageFormats).map(([type, [byte, fieldsByName]]): MessageLayout => {
+const layouts = Object.entries(messageFormats).map(([type, [typeByte, fieldsByName]]): MessageLayout => {
   const fields = Object.entries(fieldsByName).map(([name, field]) => ({ name, ...field }) as NamedFieldCodec)
   const sizes = fields.map(({ size }) => (typeof size === 'number' ? size : 0))
   return {
     type: type as Message['type'],
-    byte,
+    typeByte,
     fields,
     fixedBytes: sizes.reduce((sum, size) => sum + size, uint53Bytes),
     variableSizeFields: fields.filter(({ size }) => typeof size === 'function'),
   }
 })
 const layoutByType = new Map(layouts.map((layout) => [layout.type, layout]))
-const layoutByTypeByte = new Map(layouts.map((layout) => [layout.byte, layout]))
+const layoutByTypeByte = new Map(layouts.map((layout) => [layout.typeByte, layout]))
 
 function layoutOf(type: Message['type']): MessageLayout {
   const layout = layoutByType.get(type)
@@ -137,11 +137,11 @@ function layoutOf(type: Message['type']): MessageLayout {
 }
 
 export function typeByteOfRaftMessage(type: Message['type']): number {
-  return layoutOf(type).byte
+  return layoutOf(type).typeByte
 }
 
-export function raftMessageTypeOf(byte: number): Message['type'] | undefined {
-  return layoutByTypeByte.get(byte)?.type
+export function raftMessageTypeOf(typeByte: number): Message['type'] | undefined {
+  return layoutByTypeByte.get(typeByte)?.type
 }
 
 /** The size of a Raft message's body in bytes, including the term. */
@@ -158,8 +158,17 @@ export function writeRaftBody(writer: WireWriter, message: Message): void {
   for (const { name, write } of layoutOf(message.type).fields) write(writer, message[name])
 }
 
-export function readRaftMessage(reader: WireReader, type: Message['type'], link: Link): Message {
-  const message: Record<string, unknown> = { from: link.from, to: link.to, term: reader.uint53(), type }
+export function readRaftMessage(
+  reader: WireReader,
+  type: Message['type'],
+  senderAndReceiver: SenderAndReceiver,
+): Message {
+  const message: Record<string, unknown> = {
+    from: senderAndReceiver.from,
+    to: senderAndReceiver.to,
+    term: reader.uint53(),
+    type,
+  }
   for (const { name, read } of layoutOf(type).fields) {
     const value = read(reader)
     if (value !== undefined) message[name] = value
@@ -204,9 +213,9 @@ export function forwardBodyBytes(batch: CommandBatch): number {
 export function writeForwardBody(
   writer: WireWriter,
   { attempt, batch }: { readonly attempt: number; readonly batch: CommandBatch },
-  link: Link,
+  senderAndReceiver: SenderAndReceiver,
 ): void {
-  assert(batch.peer === link.from, 'commands are forwarded by their origin, over one hop')
+  assert(batch.peer === senderAndReceiver.from, 'commands are forwarded by their origin, over one hop')
   writer.uint53(attempt)
   writer.uint53(batch.incarnation)
   writer.uint53(batch.acked)
@@ -219,7 +228,7 @@ export function writeForwardBody(
 
 export function readForward(
   reader: WireReader,
-  link: Link,
+  senderAndReceiver: SenderAndReceiver,
 ): { readonly attempt: number; readonly batch: CommandBatch } {
   const attempt = reader.uint53()
   const incarnation = reader.uint53()
@@ -228,5 +237,5 @@ export function readForward(
   if (itemCount * (uint53Bytes + 4) > reader.remainingBytes) throw new WireError('more commands than bytes')
   const commands: NumberedCommand[] = []
   for (let at = 0; at < itemCount; at++) commands.push({ number: reader.uint53(), bytes: reader.bytes() })
-  return { attempt, batch: { peer: link.from, incarnation, acked, commands } }
+  return { attempt, batch: { peer: senderAndReceiver.from, incarnation, acked, commands } }
 }

@@ -28,18 +28,18 @@ import type { Hello, PeerMessage, PeerRequest, PeerResponse } from '../transport
 import { WireError, WireReader, WireWriter } from './wire-bytes.ts'
 import {
   forwardBodyBytes,
-  type Link,
   raftBodyBytes,
   raftMessageTypeOf,
   readForward,
   readRaftMessage,
+  type SenderAndReceiver,
   typeByteOfRaftMessage,
   writeForwardBody,
   writeRaftBody,
 } from './wire-raft.ts'
 
 export { WireError } from './wire-bytes.ts'
-export type { Link } from './wire-raft.ts'
+export type { SenderAndReceiver } from './wire-raft.ts'
 
 const formatNumber = 1
 
@@ -99,12 +99,12 @@ export type Greeting =
 /** The MessagePack codec. It uses no records or extension types, so that any decoder can read its output. */
 const packr = new Packr({ useRecords: false, variableMapSize: true })
 
-export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
+export function encodePeerMessage(message: PeerMessage, senderAndReceiver: SenderAndReceiver): Buffer {
   switch (message.type) {
     case 'raft': {
       const { message: raftMessage } = message
       assert(
-        raftMessage.from === link.from && raftMessage.to === link.to,
+        raftMessage.from === senderAndReceiver.from && raftMessage.to === senderAndReceiver.to,
         'a message names its own sender and receiver',
       )
       const writer = beginMessage(typeByteOfRaftMessage(raftMessage.type), raftBodyBytes(raftMessage))
@@ -113,7 +113,7 @@ export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
     }
     case 'forward': {
       const writer = beginMessage(typeBytes.forward, forwardBodyBytes(message.batch))
-      writeForwardBody(writer, message, link)
+      writeForwardBody(writer, message, senderAndReceiver)
       return writer.finish()
     }
     default: {
@@ -132,12 +132,13 @@ export class PeerEncoder {
   /** The last append and its encoding, cached until the next microtask. */
   #cachedAppend: { readonly message: Append; readonly bytes: Buffer } | undefined
 
-  encode(message: PeerMessage, link: Link): Buffer {
-    if (message.type !== 'raft' || message.message.type !== 'append') return encodePeerMessage(message, link)
+  encode(message: PeerMessage, senderAndReceiver: SenderAndReceiver): Buffer {
+    if (message.type !== 'raft' || message.message.type !== 'append')
+      return encodePeerMessage(message, senderAndReceiver)
     const { message: append } = message
     const cachedAppend = this.#cachedAppend
     if (cachedAppend !== undefined && isSameAppend(cachedAppend.message, append)) return cachedAppend.bytes
-    const bytes = encodePeerMessage(message, link)
+    const bytes = encodePeerMessage(message, senderAndReceiver)
     if (cachedAppend === undefined) {
       queueMicrotask(() => {
         this.#cachedAppend = undefined
@@ -168,7 +169,7 @@ function isSameAppend(one: Append, other: Append): boolean {
  * A lower bound of a message's encoded size. It is exact for the messages that can be large, and much cheaper
  * than encoding.
  */
-export function minBytes(message: PeerMessage): number {
+export function minEncodedBytes(message: PeerMessage): number {
   if (message.type === 'raft') return messageHeaderBytes + raftBodyBytes(message.message)
   return message.type === 'forward'
     ? messageHeaderBytes + forwardBodyBytes(message.batch)
@@ -179,13 +180,16 @@ export function minBytes(message: PeerMessage): number {
  * Decodes a message between members, or throws `WireError`. The result may contain views of `bytes`, so the
  * caller must not modify them.
  */
-export function decodePeerMessage(bytes: Buffer, link: Link): PeerMessage {
+export function decodePeerMessage(bytes: Buffer, senderAndReceiver: SenderAndReceiver): PeerMessage {
   const type = typeByteOf(bytes)
   const raftType = raftMessageTypeOf(type)
   if (raftType !== undefined)
-    return { type: 'raft', message: readBody(bytes, (reader) => readRaftMessage(reader, raftType, link)) }
+    return {
+      type: 'raft',
+      message: readBody(bytes, (reader) => readRaftMessage(reader, raftType, senderAndReceiver)),
+    }
   if (type === typeBytes.forward)
-    return { type: 'forward', ...readBody(bytes, (reader) => readForward(reader, link)) }
+    return { type: 'forward', ...readBody(bytes, (reader) => readForward(reader, senderAndReceiver)) }
   for (const [name, [typeByte, shape]] of Object.entries(messagePackTypes)) {
     if (typeByte === type) return { type: name, ...unpackMessage(bytes, shape) } as PeerMessage
   }

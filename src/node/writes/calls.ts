@@ -9,11 +9,11 @@ import type { Waiter } from '../model/waiters.ts'
 import type { CommandResult, SettledResult } from '../node-api.ts'
 import type { KeyOrder } from './key-order.ts'
 
-export type Call = {
+export type ExecuteCall = {
   readonly waiter: Waiter<readonly SettledResult<CommandResult>[]>
   readonly results: SettledResult<CommandResult>[]
   /** The number of results that are still missing. */
-  missingResults: number
+  missingResultCount: number
   /** Keeps the call's commands in order on each key. Undefined if the call has only one command. */
   readonly keyOrder: KeyOrder | undefined
 }
@@ -26,10 +26,14 @@ export function encodeEach(commands: readonly Command[], version: number): (Uint
 }
 
 /** Records the result of one command of a call. The last result resolves the call's waiter. */
-export function settleCommand(call: Call, resultIndex: number, result: SettledResult<CommandResult>): void {
+export function settleCommand(
+  call: ExecuteCall,
+  resultIndex: number,
+  result: SettledResult<CommandResult>,
+): void {
   call.results[resultIndex] = result
-  call.missingResults -= 1
-  if (call.missingResults === 0) call.waiter.resolve(call.results)
+  call.missingResultCount -= 1
+  if (call.missingResultCount === 0) call.waiter.resolve(call.results)
 }
 
 /** Returns the result of a call with one command, or throws that command's error. */

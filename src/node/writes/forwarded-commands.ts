@@ -21,9 +21,9 @@ export type SendRefusal = (to: MemberId, refusal: Omit<AttemptRefusal, 'from'>) 
 
 /** The leader's current limits for new commands, and the commands that its log already has. */
 type LeaderState = {
-  readonly freeBytes: number
-  readonly maxVersion: number
-  readonly isFull: boolean
+  readonly freeQueueBytes: number
+  readonly maxCommandVersion: number
+  readonly areDisksFull: boolean
   /** The commands in the part of the leader's log that is not applied yet. */
   readonly loggedCommands: Pick<LoggedCommands, 'isComplete' | 'removeLoggedFrom'>
   readonly appliedIndex: number
@@ -81,7 +81,7 @@ export class ForwardedCommands {
     }
     const commands = commandsWithCode(undefined)
     if (commands.length > 0)
-      this.#enqueue({ from, attempt, batch: { ...batch, commands } }, leaderState.freeBytes)
+      this.#enqueue({ from, attempt, batch: { ...batch, commands } }, leaderState.freeQueueBytes)
   }
 
   /**
@@ -118,10 +118,10 @@ export class ForwardedCommands {
     return true
   }
 
-  #enqueue(forwardedBatch: Omit<ForwardedBatch, 'bytes'>, freeBytes: number): void {
+  #enqueue(forwardedBatch: Omit<ForwardedBatch, 'bytes'>, freeQueueBytes: number): void {
     const { batch } = forwardedBatch
     const bytes = batchBytes(batch)
-    if (bytes > freeBytes) this.#refuseBatch(forwardedBatch, 'overloaded')
+    if (bytes > freeQueueBytes) this.#refuseBatch(forwardedBatch, 'overloaded')
     else {
       this.#waitingBatches.push({ ...forwardedBatch, bytes })
       this.#waitingBytes += bytes
@@ -169,9 +169,12 @@ export function batchBytes(batch: CommandBatch): number {
  * The error code with which a leader refuses a command, or undefined if it accepts it. The caller checks the
  * queue's capacity separately.
  */
-function refusalCodeOf(bytes: Uint8Array, { maxVersion, isFull }: LeaderState): ErrorCode | undefined {
-  if ((commandVersionOf(bytes) ?? 0) > maxVersion) return 'not-ready'
+function refusalCodeOf(
+  bytes: Uint8Array,
+  { maxCommandVersion, areDisksFull }: LeaderState,
+): ErrorCode | undefined {
+  if ((commandVersionOf(bytes) ?? 0) > maxCommandVersion) return 'not-ready'
   const command = decodeValidated(bytes)
   if (command instanceof TrivetError) return command.code
-  return isFull && canGrowState(command) ? 'storage-full' : undefined
+  return areDisksFull && canGrowState(command) ? 'storage-full' : undefined
 }

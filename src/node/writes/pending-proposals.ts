@@ -12,7 +12,7 @@ import type { CommandBatch, NumberedCommand } from '../../store/model/commands.t
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
-import { type Call, settleCommand } from './calls.ts'
+import { type ExecuteCall, settleCommand } from './calls.ts'
 import { KeyOrder, RefusedKeys } from './key-order.ts'
 import type { TracedWrite } from './traced-writes.ts'
 
@@ -32,7 +32,7 @@ export type PendingProposalsOptions = {
    * Returns how many more bytes may enter the log while this node leads, so that a write is refused at once
    * if the log is full.
    */
-  readonly freeBytes: () => number
+  readonly freeQueueBytes: () => number
   /** Returns the index up to which this node has applied the log. */
   readonly appliedIndex: () => number
   /**
@@ -49,7 +49,7 @@ export type PendingProposalsOptions = {
 export type SendTimes = { readonly queuedAt: number; readonly sentAt: number }
 
 type PendingCommand = NumberedCommand & {
-  readonly call: Call
+  readonly call: ExecuteCall
   /** The position of the command's result in `call.results`. */
   readonly resultIndex: number
   /**
@@ -66,7 +66,7 @@ type PendingCommand = NumberedCommand & {
    * - `blocked`: it waits for an earlier command on its key.
    */
   state: 'queued' | 'in-doubt' | 'sent' | 'deferred' | 'blocked' | 'answered'
-  hasWaitedForKey: boolean
+  hasWaitedForEarlierWriteOnKey: boolean
   /** The number of the last message in which this node asked whether the leader has this command. */
   lastInquiryAttempt: number
   /**
@@ -197,7 +197,7 @@ export class PendingProposals {
   ): Promise<readonly SettledResult<CommandResult>[]> {
     const firstNumber = this.#lastNumber + 1
     let lastNumber = this.#lastNumber
-    const waiter: Call['waiter'] = new Waiter(options, () => {
+    const waiter: ExecuteCall['waiter'] = new Waiter(options, () => {
       for (const pendingCommand of this.#unansweredBetween(firstNumber, lastNumber))
         this.#forget(pendingCommand)
     })
@@ -205,10 +205,10 @@ export class PendingProposals {
     if (waiter.isSettled) return waiter.promise
     const keyOrder =
       commands.length > 1 ? new KeyOrder(() => this.#unansweredBetween(firstNumber, lastNumber)) : undefined
-    const call: Call = {
+    const call: ExecuteCall = {
       waiter,
       results: new Array(commands.length),
-      missingResults: commands.length,
+      missingResultCount: commands.length,
       keyOrder,
     }
     const sendTimes = { queuedAt: this.#options.clock.monotonic(), sentAt: 0 }
@@ -248,7 +248,7 @@ export class PendingProposals {
   }
 
   #overloadError(bytes: Uint8Array): TrivetError | undefined {
-    const { maxWaitingBytes, maxUnansweredBytes, freeBytes } = this.#options
+    const { maxWaitingBytes, maxUnansweredBytes, freeQueueBytes } = this.#options
     // Accept garbage collection commands, which remove deleted data, up to a higher limit than clients'
     // commands. Otherwise clients that keep the queue full would block garbage collection for ever.
     if (isGarbageCollection(bytes) && this.#unansweredBytes < maxUnansweredBytes + maxWaitingBytes / 2)
@@ -256,11 +256,13 @@ export class PendingProposals {
     return (
       errorIfOverLimit('waiting commands', this.#queuedBytes, bytes, maxWaitingBytes) ??
       errorIfOverLimit('unanswered commands', this.#unansweredBytes, bytes, maxUnansweredBytes) ??
-      (bytes.byteLength > freeBytes() ? new TrivetError('overloaded', refusalMessages.overloaded) : undefined)
+      (bytes.byteLength > freeQueueBytes()
+        ? new TrivetError('overloaded', refusalMessages.overloaded)
+        : undefined)
     )
   }
 
-  #accept(bytes: Uint8Array, call: Call, resultIndex: number, sendTimes: SendTimes): void {
+  #accept(bytes: Uint8Array, call: ExecuteCall, resultIndex: number, sendTimes: SendTimes): void {
     this.#lastNumber++
     const pendingCommand: PendingCommand = {
       number: this.#lastNumber,
@@ -269,7 +271,7 @@ export class PendingProposals {
       resultIndex,
       sendTimes,
       state: 'queued',
-      hasWaitedForKey: false,
+      hasWaitedForEarlierWriteOnKey: false,
       lastInquiryAttempt: 0,
       resendAfterIndex: undefined,
       attempts: noAttempts,
@@ -287,7 +289,7 @@ export class PendingProposals {
    */
   take(
     maxBytes: number,
-    maxVersion = Number.POSITIVE_INFINITY,
+    maxCommandVersion = Number.POSITIVE_INFINITY,
     { isLocal = false } = {},
   ): ForwardAttempt | undefined {
     if (!this.hasQueued) return undefined
@@ -300,13 +302,13 @@ export class PendingProposals {
     for (const pendingCommand of this.#queue) {
       if (bytes > 0 && bytes + pendingCommand.bytes.byteLength > maxBytes) break
       this.#unqueue(pendingCommand)
-      if ((commandVersionOf(pendingCommand.bytes) ?? 0) > maxVersion) {
+      if ((commandVersionOf(pendingCommand.bytes) ?? 0) > maxCommandVersion) {
         this.#refuseOrDefer(pendingCommand)
         continue
       }
       if (pendingCommand.call.keyOrder?.maySend(pendingCommand.number, attempt, isLocal) === false) {
         pendingCommand.state = 'blocked'
-        pendingCommand.hasWaitedForKey = true
+        pendingCommand.hasWaitedForEarlierWriteOnKey = true
         continue
       }
       bytes += pendingCommand.bytes.byteLength
@@ -465,7 +467,7 @@ export class PendingProposals {
       // Stop at the first command that was sent recently, because later commands were sent even later. A
       // command that had to wait for its key may have been sent out of order, so the search skips it.
       if (now - pendingCommand.sendTimes.sentAt >= this.#options.inquireAfterMs) this.#retry(pendingCommand)
-      else if (!pendingCommand.hasWaitedForKey) break
+      else if (!pendingCommand.hasWaitedForEarlierWriteOnKey) break
     }
   }
 

@@ -31,7 +31,7 @@ export type ProposerOptions = {
   /** Sends a message to a peer. Returns false if the message was dropped. */
   readonly send: (to: MemberId, message: PeerMessage) => boolean
   /** Whether too few voters have enough free disk space for a quorum, as far as this leader knows. */
-  readonly isFull: () => boolean
+  readonly areDisksFull: () => boolean
   /** Returns the highest command version that every member understands. */
   readonly commandVersion: () => number
   /** Returns the timestamp for the next log entry. */
@@ -66,7 +66,7 @@ export class Proposer {
       self,
       maxWaitingBytes: bounds.waitingBytes,
       maxUnansweredBytes: bounds.waitingBytes + bounds.unappliedBytes,
-      freeBytes: () => (raft.role === 'leader' ? this.#freeBytes : Number.POSITIVE_INFINITY),
+      freeQueueBytes: () => (raft.role === 'leader' ? this.#freeQueueBytes : Number.POSITIVE_INFINITY),
       appliedIndex: () => raft.log.appliedIndex,
       inquireAfterMs,
       upgradeRefusal: options.upgradeRefusal,
@@ -75,7 +75,7 @@ export class Proposer {
     this.scripts = new ScriptQueue({
       log: raft.log,
       evaluators: options.evaluators,
-      isFull: options.isFull,
+      areDisksFull: options.areDisksFull,
       logTime: options.logTime,
       clock,
     })
@@ -113,9 +113,9 @@ export class Proposer {
     const leaderState =
       this.#raft.role === 'leader'
         ? {
-            freeBytes: this.#freeBytes,
-            maxVersion: this.#options.commandVersion(),
-            isFull: this.#options.isFull(),
+            freeQueueBytes: this.#freeQueueBytes,
+            maxCommandVersion: this.#options.commandVersion(),
+            areDisksFull: this.#options.areDisksFull(),
             loggedCommands: this.#loggedCommands(),
             appliedIndex: this.#raft.log.appliedIndex,
           }
@@ -149,7 +149,7 @@ export class Proposer {
    * log is unapplied, so that clients get a refusal instead of waiting for a cluster that cannot keep up. The
    * result is unlimited while the queue is empty, so that a command of any size fits.
    */
-  get #freeBytes(): number {
+  get #freeQueueBytes(): number {
     const { unappliedBytes, waitingBytes } = this.#options.bounds
     if (this.#raft.log.unappliedBytes > unappliedBytes) return 0
     const queuedBytes = this.waitingBytes

@@ -13,7 +13,7 @@ type LogSaveTimes = {
   savedAt: number
 }
 
-export class Stopwatch {
+export class WritePhaseStopwatch {
   readonly #clock: Clock
   /** The saves in order. A save is dropped when its entries have been applied. */
   #saves: LogSaveTimes[] = []

@@ -7,7 +7,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { LoadMeter } from '../monitoring/load-meter.ts'
 import type { WriteTiming } from '../node-api.ts'
 import type { PendingProposals, SendTimes } from './pending-proposals.ts'
-import type { Stopwatch } from './stopwatch.ts'
+import type { WritePhaseStopwatch } from './stopwatch.ts'
 import type { TracedWrites } from './traced-writes.ts'
 
 /** The commands of whole entries, with their outcomes. */
@@ -16,7 +16,7 @@ export type AppliedCommands = Awaited<ReturnType<StateMachine['apply']>>
 type WriteOutcomesOptions = {
   readonly self: MemberId
   readonly proposals: PendingProposals
-  readonly stopwatch: Stopwatch
+  readonly stopwatch: WritePhaseStopwatch
   readonly tracedWrites: TracedWrites
   readonly load: Pick<LoadMeter, 'recordWrite'> | undefined
 }

@@ -176,12 +176,12 @@ async function fetchFromProvider(url: string, signal: AbortSignal): Promise<Publ
 }
 
 async function fetchFromKubernetes(
-  { apiServer, account }: Extract<Issuer, { type: 'kubernetes' }>,
+  { apiServer, serviceAccountDirectory }: Extract<Issuer, { type: 'kubernetes' }>,
   signal: AbortSignal,
 ): Promise<PublishedKeys> {
   if (apiServer === undefined) throw new Error('KUBERNETES_SERVICE_HOST is not set: this node runs in no pod')
   // The files are read on every fetch, because the kubelet renews the token.
-  const readAccountFile = (name: string) => readFile(join(account, name), 'utf8')
+  const readAccountFile = (name: string) => readFile(join(serviceAccountDirectory, name), 'utf8')
   const [token, ca] = await Promise.all([readAccountFile('token'), readAccountFile('ca.crt')])
   const headers = { authorization: `Bearer ${token.trim()}` }
   // Trust an intermediate CA certificate in `ca.crt` even if its root certificate is missing, as `kubectl`

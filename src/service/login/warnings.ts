@@ -52,7 +52,11 @@ function warnOfPublicIssuer({ name, issuer, require, contains }: LoginRule): rea
 }
 
 async function warnOfApiServerAudience({ name, issuer, audience }: LoginRule): Promise<readonly string[]> {
-  if (issuer.type !== 'kubernetes' || !(await audiencesOfPod(issuer.account)).includes(audience)) return []
+  if (
+    issuer.type !== 'kubernetes' ||
+    !(await audiencesOfPod(issuer.serviceAccountDirectory)).includes(audience)
+  )
+    return []
   return [
     `The login rule ${name} has the audience of the API server, where its clients' tokens are valid too: ` +
       'project a token with another audience, such as trivet',

@@ -57,7 +57,7 @@ export class ClusterNode {
       segmentBytes: MiB / 4,
       bounds: {},
       dependencies: {
-        keepBytes: 4 * MiB,
+        keptLogBytes: 4 * MiB,
         spaceCheckMs: freeSpaceCheckIntervalMs,
         freeBytes: async () => (faults.has('fillDisk', id) ? 0 : 2 ** 40),
       },

@@ -284,7 +284,7 @@ export class MemoryNetwork {
           deliveredBytes < bytes.length;
           deliveredBytes += progressIntervalBytes
         )
-          receiver.handlers?.progress(from.self)
+          receiver.handlers?.partialMessage(from.self)
         receiver.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
     }
@@ -352,7 +352,7 @@ export class MemoryNetwork {
       // skips the proof, and assumes that all nodes share one secret.
       const { clusterId } = node.hello
       if (clusterId !== undefined && clusterId !== otherNode.hello.clusterId)
-        otherNode.handlers?.claimed(node.hello)
+        otherNode.handlers?.claimedByOtherCluster(node.hello)
       if (this.#options.rejectsSilently !== true) {
         node.reportRefusal(peer, `refused by ${peer}: ${node.self} is not a member.`)
         this.#handleRefusal(node, otherNode, { isOtherCluster: false })
@@ -522,7 +522,7 @@ export class MemoryTransport implements Transport {
     this.#network.join(this)
   }
 
-  introduce(hello: Hello): void {
+  setHello(hello: Hello): void {
     this.#hello = hello
     this.#network.updateConnections(this)
   }

@@ -169,7 +169,7 @@ export class Process {
       start: (handlers) =>
         transport.start({
           message: (...args) => this.dispatch(() => handlers.message(...args), args[0]),
-          progress: (...args) => this.dispatch(() => handlers.progress(...args), args[0]),
+          partialMessage: (...args) => this.dispatch(() => handlers.partialMessage(...args), args[0]),
           connected: (...args) => this.dispatch(() => handlers.connected(...args), args[0]),
           disconnected: (...args) => this.dispatch(() => handlers.disconnected(...args), args[0]),
           request: (from, request) =>
@@ -179,9 +179,10 @@ export class Process {
           refused: (...args) => this.dispatch(() => handlers.refused(...args), 'strangers'),
           refusedByPeer: (...args) => this.dispatch(() => handlers.refusedByPeer(...args), 'strangers'),
           serves: () => handlers.serves?.() === true,
-          claimed: (...args) => this.dispatch(() => handlers.claimed(...args), 'strangers'),
+          claimedByOtherCluster: (...args) =>
+            this.dispatch(() => handlers.claimedByOtherCluster(...args), 'strangers'),
         }),
-      introduce: (hello) => transport.introduce(hello),
+      setHello: (hello) => transport.setHello(hello),
       setPeers: (peers) => transport.setPeers(peers),
       send: (to, message) => transport.send(to, message),
       request: (peer, request, options) => this.awaitInProcess(transport.request(peer, request, options)),

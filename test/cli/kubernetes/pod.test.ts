@@ -31,7 +31,7 @@ class Fixture implements AdminClient {
   #now = 0
   #sleepers: { readonly until: number; readonly wake: () => void }[] = []
 
-  constructor(id: string, { members = ['kv-0', 'kv-1', 'kv-2'], isFirstKey = false } = {}) {
+  constructor(id: string, { members = ['kv-0', 'kv-1', 'kv-2'], hasDerivedKey = false } = {}) {
     this.members = members
     const describeMember = (member: string) =>
       ({
@@ -44,7 +44,7 @@ class Fixture implements AdminClient {
       }) as const
     this.#pod = new Pod({
       statefulSet: 'kv',
-      ownNode: { id, http: 'http', p2p: 'p2p', peer: 'key', isFirstKey },
+      ownNode: { id, http: 'http', p2p: 'p2p', peer: 'key', hasDerivedKey },
       node: {
         cluster: () => {
           if (!this.isInCluster) throw new TrivetError('not-ready', 'it is empty')
@@ -122,7 +122,7 @@ describe('a new pod', () => {
   })
 
   it('that still has its original peer key does not add itself to the cluster until it has learned the current members (rule 10)', async () => {
-    const fixture = new Fixture('kv-3', { isFirstKey: true })
+    const fixture = new Fixture('kv-3', { hasDerivedKey: true })
     fixture.isInCluster = false
     await fixture.advance(10)
     expect(fixture.changes).toEqual([])
@@ -283,7 +283,7 @@ describe('a pod that reads a resource from the Kubernetes API server', () => {
 })
 
 it('trusts an API server through an intermediate CA in ca.crt, and rejects another CA', async () => {
-  const account = await temporaryDirectory()
+  const serviceAccountDirectory = await temporaryDirectory()
   const script = `
     issue() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$1 -keyout $1.key -out $1.crt $2; }
     issue root
@@ -291,16 +291,16 @@ it('trusts an API server through an intermediate CA in ca.crt, and rejects anoth
     issue other '-CA root.crt -CAkey root.key'
     issue server '-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1'
     printf shop | tee namespace > token`
-  await run(['sh', '-ec', script], { cwd: account })
-  const cert = await readFile(join(account, 'server.crt'))
-  const key = await readFile(join(account, 'server.key'))
+  await run(['sh', '-ec', script], { cwd: serviceAccountDirectory })
+  const cert = await readFile(join(serviceAccountDirectory, 'server.crt'))
+  const key = await readFile(join(serviceAccountDirectory, 'server.key'))
   await using server = https.createServer({ cert, key }, (_, response) => {
     response.end(JSON.stringify({ metadata: {}, spec: { replicas: 3 } }))
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
-  const access = { apiServer: `https://127.0.0.1:${Object(server.address()).port}`, account }
+  const access = { apiServer: `https://127.0.0.1:${Object(server.address()).port}`, serviceAccountDirectory }
 
   expect(await readResource(() => '/', access)).toEqual({ replicas: 3 })
-  await run(['cp', 'other.crt', 'ca.crt'], { cwd: account })
+  await run(['cp', 'other.crt', 'ca.crt'], { cwd: serviceAccountDirectory })
   await expect(readResource(() => '/', access)).rejects.toThrow('certificate')
 })

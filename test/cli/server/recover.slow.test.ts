@@ -36,7 +36,7 @@ async function stoppedNodeDirectory(
   await storage.bootstrap({ ...bootstrapRecord, configuration: { members } })
   await storage.finishBootstrap()
   const entries = [1, 2, 3].map((index) => ({ type: 'noop', index, term: 2 }) as const)
-  await storage.opened?.wal.append({ hardState: { term: 2, votedFor: peer }, entries })
+  await storage.logAndState?.wal.append({ hardState: { term: 2, votedFor: peer }, entries })
   await storage.close()
   return { data, peer }
 }
@@ -96,9 +96,9 @@ describe('trivet recover', () => {
     )
     expect(stdout.toString()).toContain('$ trivet member add n2 ')
     const storage = await open(data, peer)
-    expect(storage.opened?.wal.base.configuration.members.map(({ id }) => id)).toEqual(['n1'])
-    expect(storage.opened?.machine.clusterId).not.toBe(bootstrapRecord.clusterId)
-    expect(storage.opened?.machine.catalog.store('default')).toBeDefined()
+    expect(storage.logAndState?.wal.base.configuration.members.map(({ id }) => id)).toEqual(['n1'])
+    expect(storage.logAndState?.machine.clusterId).not.toBe(bootstrapRecord.clusterId)
+    expect(storage.logAndState?.machine.catalog.store('default')).toBeDefined()
     await storage.close()
     const again = await recover(data, '--force')
     expect(again).toMatchObject({ status: 1 })

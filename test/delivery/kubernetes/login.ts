@@ -65,10 +65,10 @@ async function jwtOf(name: string, audiences: readonly string[] = []): Promise<s
 }
 
 Object.assign(process.env, { KUBERNETES_SERVICE_HOST: '127.0.0.1', KUBERNETES_SERVICE_PORT: port })
-const { account } = kubernetesIssuerOf(process.env)
-await mkdir(account, { recursive: true })
-await writeFile(join(account, 'token'), await jwtOf('trivet'))
-await copyFile('certs/apiserver.crt', join(account, 'ca.crt'))
+const { serviceAccountDirectory } = kubernetesIssuerOf(process.env)
+await mkdir(serviceAccountDirectory, { recursive: true })
+await writeFile(join(serviceAccountDirectory, 'token'), await jwtOf('trivet'))
+await copyFile('certs/apiserver.crt', join(serviceAccountDirectory, 'ca.crt'))
 
 const require = { sub: 'system:serviceaccount:default:api' }
 const logins = [

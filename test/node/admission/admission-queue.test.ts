@@ -186,7 +186,7 @@ describe('fairness between teams (tenants) in the admission queue', () => {
 it('admits a large command even while 60 other teams (tenants) each have a small command in flight', async () => {
   const fixture = new Fixture()
   for (let n = 0; n < 60; n++) {
-    const command = { bytes: encodeCommand(commandWithCost('tiny')), lane: `team ${n}` }
+    const command = { bytes: encodeCommand(commandWithCost('tiny')), teamLaneName: `team ${n}` }
     void fixture.queue.add(command, () => new Promise(() => {}), { deadline: 5000 })
   }
   await fixture.advance()
@@ -199,7 +199,9 @@ describe('the admission queue under overload', () => {
   it("does not make a token revocation wait behind the same team's range deletes", () => {
     const { queue } = new Fixture()
     const revocation: Command = { type: 'revokeToken', token: tokens.admin.hash, name: 'flooder' }
-    const lanes = [commandWithCost('full'), revocation].map((one) => queue.classify(encodeCommand(one))?.lane)
+    const lanes = [commandWithCost('full'), revocation].map(
+      (one) => queue.classify(encodeCommand(one))?.teamLaneName,
+    )
     expect(new Set(lanes).size).toBe(2)
     expect(lanes).not.toContain(undefined)
   })

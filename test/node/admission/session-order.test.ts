@@ -41,7 +41,7 @@ function operation(type: 'get' | 'delete', key: string): Operation {
 function enter(order: SessionOrder, ...commands: readonly Command[]) {
   const encoded = commands.map((command) => encodeCommand(command))
   const place = order.enter(encoded, { deadline: performance.now() + 60_000 })
-  place?.ready?.catch(() => 'the test looks at it if it matters')
+  place?.earlierCallsDone?.catch(() => 'the test looks at it if it matters')
   return place
 }
 
@@ -81,9 +81,9 @@ describe('the order of writes within a client session', () => {
       const order = new SessionOrder(realClock)
       const first = enter(order, earlier)
       const second = enter(order, later)
-      expect(second?.ready !== undefined).toBe(waits)
+      expect(second?.earlierCallsDone !== undefined).toBe(waits)
       first?.leave()
-      await second?.ready
+      await second?.earlierCallsDone
       second?.leave()
       expect(order.hasEarlierCallInSession([encodeCommand(earlier)])).toBe(false)
     },
@@ -95,11 +95,14 @@ describe('the order of writes within a client session', () => {
     const batch = enter(order, write('a/1'), write('b'))
     const last = enter(order, write('b'))
     first?.leave()
-    expect(await Promise.race([last?.ready?.then(() => 'last'), batch?.ready?.then(() => 'batch')])).toBe(
-      'batch',
-    )
+    expect(
+      await Promise.race([
+        last?.earlierCallsDone?.then(() => 'last'),
+        batch?.earlierCallsDone?.then(() => 'batch'),
+      ]),
+    ).toBe('batch')
     batch?.leave()
-    await last?.ready
+    await last?.earlierCallsDone
   })
 
   it('a batch waits for every earlier call on its keys, whatever the order of its keys', async () => {
@@ -107,9 +110,9 @@ describe('the order of writes within a client session', () => {
     const earlier = [enter(order, range('a/')), enter(order, range('b/'))]
     const batch = enter(order, write('z'), write('b/1'), write('a/1'))
     earlier[0]?.leave()
-    expect(await Promise.race([batch?.ready, nextTurn('waits')])).toBe('waits')
+    expect(await Promise.race([batch?.earlierCallsDone, nextTurn('waits')])).toBe('waits')
     earlier[1]?.leave()
-    await batch?.ready
+    await batch?.earlierCallsDone
   })
 
   it('a batch waits for an earlier delete of its keys, even if one write of the batch was already refused', () => {
@@ -138,10 +141,13 @@ describe('the order of writes within a client session', () => {
       ),
     )
     const last = enter(order, write('other'))
-    expect([places.at(-1)?.ready, last?.ready]).toEqual([undefined, expect.any(Promise)])
+    expect([places.at(-1)?.earlierCallsDone, last?.earlierCallsDone]).toEqual([
+      undefined,
+      expect.any(Promise),
+    ])
     for (const place of places) place?.leave()
-    await last?.ready
-    expect(enter(order, write('one more'))?.ready).toBeUndefined()
+    await last?.earlierCallsDone
+    expect(enter(order, write('one more'))?.earlierCallsDone).toBeUndefined()
   })
 
   it(
@@ -150,7 +156,7 @@ describe('the order of writes within a client session', () => {
       const order = new SessionOrder(realClock)
       const begun = performance.now()
       enter(order, range('a/'))
-      await expect(enter(order, write('a/1'))?.ready).rejects.toMatchObject({ code: 'overloaded' })
+      await expect(enter(order, write('a/1'))?.earlierCallsDone).rejects.toMatchObject({ code: 'overloaded' })
       expect(performance.now() - begun).toBeCloseTo(30_000, -2)
     }),
   )
@@ -158,8 +164,8 @@ describe('the order of writes within a client session', () => {
   it("refuses a call beyond the session's limit of unfinished writes (rule 25)", async () => {
     const order = new SessionOrder(realClock)
     for (let n = 0; n < formatLimits.sessionWrites; n++)
-      expect(enter(order, range('a/'))?.ready).toBeUndefined()
-    await expect(enter(order, range('a/'))?.ready).rejects.toMatchObject({ code: 'overloaded' })
+      expect(enter(order, range('a/'))?.earlierCallsDone).toBeUndefined()
+    await expect(enter(order, range('a/'))?.earlierCallsDone).rejects.toMatchObject({ code: 'overloaded' })
   })
 })
 

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { diagnose } from '../../../src/node/diagnosis/diagnose.ts'
-import type { Facts, MemberFacts } from '../../../src/node/diagnosis/facts.ts'
+import type { DiagnosisFacts, MemberFacts } from '../../../src/node/diagnosis/facts.ts'
 import { FindingLog } from '../../../src/node/diagnosis/finding-log.ts'
 import { decideRecovery, type ReadinessResponse } from '../../../src/node/diagnosis/recovery-decision.ts'
 import { emptyDirectoryStep } from '../../../src/node/diagnosis/steps.ts'
@@ -37,7 +37,7 @@ function at(term: number, index: number): Pick<MemberReport, 'last'> {
 }
 
 /** Returns the facts as the first of `members` sees them. */
-function factsOf(members: readonly MemberFacts[], more: Partial<Facts> = {}): Facts {
+function factsOf(members: readonly MemberFacts[], more: Partial<DiagnosisFacts> = {}): DiagnosisFacts {
   const [own = down('n1')] = members
   const isAdmitted = own.report?.admitted === true
   const host = { type: 'shell', config: '/cluster.yml' } as const
@@ -73,7 +73,7 @@ describe("the diagnosis of a cluster's problems", () => {
   })
 
   // biome-ignore format: a table
-  it.each<[string, Facts, string, string, string?]>([
+  it.each<[string, DiagnosisFacts, string, string, string?]>([
     ['a member is down', factsOf([up('n1'), up('n2'), down('n3')], withLeader), 'member-down', 'start n3', 'replace n3 newKey, start n3'],
     ['this node is a restored copy that is catching up', factsOf([copy('n1'), up('n2'), up('n3')], withLeader), 'not-admitted', 'wait'],
     ['another member is a restored copy', factsOf([up('n1'), up('n2'), copy('n3')], withLeader), 'not-admitted', 'wait'],
@@ -101,9 +101,9 @@ describe("the diagnosis of a cluster's problems", () => {
     ['this node refuses a node of its configuration file', factsOf([up('n1'), down('n2')], { nonMemberNodes: [{ ...down('n4'), wasRefused: true }] }), 'unknown-members', 'stop n1, start n1 restored'],
     ['a restored copy cannot reach a node of its configuration file', factsOf([copy('n1')], { nonMemberNodes: [{ ...down('n4'), wasRefused: false }] }), 'quorum-lost', 'start n4', 'stop n1, recover n1, start n1'],
     ['the node was removed', factsOf([up('n1')], { exclusion: { type: 'removed' } }), 'removed', 'stop n1'],
-    ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', by: 'n2', clusterId: 'c' } }), 'second-cluster', 'stop n1, empty n1, start n1'],
+    ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', claimingMemberId: 'n2', clusterId: 'c' } }), 'second-cluster', 'stop n1, empty n1, start n1'],
     ['a node is missing for the bootstrap', factsOf([down('n1'), down('n2')], { bootstrap: { type: 'absent', nodes: ['n2'] } }), 'bootstrapping', 'start n2', 'restore n1'],
-    ['an empty node is not a member', factsOf([down('n1')], { bootstrap: { type: 'not-member', nodes: ['n2'], isCertain: true } }), 'not-a-member', 'replace n1, add n1'],
+    ['an empty node is not a member', factsOf([down('n1')], { bootstrap: { type: 'not-member', nodes: ['n2'], doNodesHaveCluster: true } }), 'not-a-member', 'replace n1, add n1'],
   ])('names the problem and the steps that an operator should take: %s', (_, facts, problem, steps, ifLost = '') => {
     const [finding] = diagnose(facts)
     expect([finding?.problem, summarize(finding?.steps), summarize(finding?.ifLost?.steps)]).toEqual([problem, steps, ifLost])
@@ -114,10 +114,10 @@ describe("the diagnosis of a cluster's problems", () => {
     expect(finding && findingText(finding)).not.toContain('undefined')
   })
 
-  it.each<Facts['bootstrap']>([
+  it.each<DiagnosisFacts['bootstrap']>([
     { type: 'empty-voter' },
     { type: 'silent', nodes: ['n2'] },
-    { type: 'not-member', nodes: ['n2'], isCertain: true },
+    { type: 'not-member', nodes: ['n2'], doNodesHaveCluster: true },
   ])(
     'advises a node without data that cannot join to replace the lost member, and not to run trivet recover: $type',
     (bootstrap) => {
@@ -201,7 +201,7 @@ it.each([
 )
 
 it('does not log the risky commands of a forced recovery, but does log the command that replaces a pod', () => {
-  const logged = (facts: Facts): string => {
+  const logged = (facts: DiagnosisFacts): string => {
     const lines: string[] = []
     new FindingLog(pino({}, { write: (line) => lines.push(line) })).update(diagnose(facts), 0)
     return lines.join()
@@ -210,7 +210,7 @@ it('does not log the risky commands of a forced recovery, but does log the comma
     expect(logged(factsOf(members))).toContain('trivet status')
     expect(logged(factsOf(members))).not.toContain('--force')
   }
-  const bootstrap = { type: 'not-member', nodes: ['n2'], isCertain: false } as const
+  const bootstrap = { type: 'not-member', nodes: ['n2'], doNodesHaveCluster: false } as const
   const pod = factsOf([down('n1')], { bootstrap, host: { type: 'kubernetes' } })
   expect(logged(pod)).toContain('trivet member replace n1 ')
 })

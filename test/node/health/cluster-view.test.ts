@@ -50,7 +50,7 @@ function setUp() {
       wall: () => clock.wall,
     },
   })
-  const shown = () => view.members({ members, own: status({ role: 'leader' }), connected: () => true })
+  const shown = () => view.memberStatuses({ members, own: status({ role: 'leader' }), connected: () => true })
   return { clock, view, shown }
 }
 
@@ -81,10 +81,10 @@ describe("a node's view of the other members", () => {
     clock.now += 59_999
     view.onStatus('c', status({ lastApplied: 9 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'unknown' })
-    expect(view.lastApplied()).toEqual([7, 9])
-    expect(view.lastApplied(members.filter(({ peer }) => peer === 'b'))).toEqual([9])
+    expect(view.recentAppliedIndexes()).toEqual([7, 9])
+    expect(view.recentAppliedIndexes(members.filter(({ peer }) => peer === 'b'))).toEqual([9])
     clock.now += 2
-    expect(view.lastApplied()).toEqual([9])
+    expect(view.recentAppliedIndexes()).toEqual([9])
   })
 
   it("reports a member's lag as this node's commit index minus the member's applied index", () => {

@@ -20,12 +20,12 @@ function start(transport: Libp2pTransport, handlers: Partial<TransportHandlers> 
   onTestFinished(() => transport.close())
   return transport.start({
     message: ignore,
-    progress: ignore,
+    partialMessage: ignore,
     connected: ignore,
     disconnected: ignore,
     refused: ignore,
     refusedByPeer: ignore,
-    claimed: ignore,
+    claimedByOtherCluster: ignore,
     request: async () => identity,
     ...handlers,
   })
@@ -106,7 +106,7 @@ it.each([
     })
     member.setPeers([{ id: 'n1', peer: key.peer, addresses: [p2p] }])
     const claimed = new Set<string>()
-    await start(initiator, { claimed: ({ id }) => claimed.add(id) })
+    await start(initiator, { claimedByOtherCluster: ({ id }) => claimed.add(id) })
     await start(member)
     // Wait for several refusals, so that at least one of them has followed a hello.
     await eventually('several refusals', () => initiator.counters().refusedStreams >= 6)

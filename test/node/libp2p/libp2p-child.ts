@@ -34,12 +34,12 @@ await transport.start({
       transport.send(from, { type: 'raft', message: { type: 'appended', ...head, matchIndex: appends } })
     }
   },
-  progress: () => undefined,
+  partialMessage: () => undefined,
   connected: () => undefined,
   disconnected: () => undefined,
   request: async () => ({ type: 'done' }),
   refused: () => undefined,
   refusedByPeer: () => undefined,
-  claimed: () => undefined,
+  claimedByOtherCluster: () => undefined,
 })
 say({ peer: key.peer, address: listen })

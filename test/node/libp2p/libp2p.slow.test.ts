@@ -65,8 +65,8 @@ describe('libp2p', () => {
       key,
       listen,
       hello: { clusterId: cluster, id, incarnation: 1, ...hello },
-      handshakeTimeout,
-      addressTimeout: 500,
+      handshakeTimeoutMs: handshakeTimeout,
+      addressDialTimeoutMs: 500,
     })
     const recorder = new RecordingNode({ transport, peer: { peer: key.peer, id, addresses: [listen] } })
     started.push(recorder)

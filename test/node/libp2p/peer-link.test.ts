@@ -75,7 +75,7 @@ function makeLink(addresses = ['/dns4/b/tcp/1']) {
     { peer: 'b', id: 'b', addresses },
     {
       hello: () => ({ clusterId: cluster, id: 'a', incarnation: 1 }),
-      addressTimeoutMs: 3_000,
+      addressDialTimeoutMs: 3_000,
       dial: async () => {
         dials += 1
         throw new Error('nobody there')

@@ -84,8 +84,8 @@ class TestNode {
       excludedNodeIds: this.without,
       version: commandVersion,
       bootstrapState: () => this.bootstrapState,
-      membership: () => (this.up && this.begun ? this.membership : undefined),
-      errors: this.configErrors,
+      membershipForJoin: () => (this.up && this.begun ? this.membership : undefined),
+      bootstrapErrors: this.configErrors,
       composeRecord: (ids, now, commandVersion) => {
         cluster.bootstraps++
         return {
@@ -100,7 +100,7 @@ class TestNode {
         if (this.bootstrapState.type === 'empty')
           this.bootstrapState = { type: 'bootstrapped', bootstrapRecord, begun: false }
       },
-      begin: async () => {
+      allowElections: async () => {
         this.#crash('begin')
         if (this.bootstrapState.type === 'bootstrapped')
           this.bootstrapState = { ...this.bootstrapState, begun: true }

@@ -21,9 +21,9 @@ const own = { index: 5, members: members('a', 'b', 'self') }
 describe('the member lists that peers announce', () => {
   it('sends the current members only to a peer that has an older configuration', () => {
     const known = new PeerConfigurations('self')
-    expect(known.recordIndex(4, 5)).toBe(true)
-    expect(known.recordIndex(5, 5)).toBe(false)
-    expect(known.recordIndex(6, 5)).toBe(false)
+    expect(known.recordConfigurationIndex(4, 5)).toBe(true)
+    expect(known.recordConfigurationIndex(5, 5)).toBe(false)
+    expect(known.recordConfigurationIndex(6, 5)).toBe(false)
   })
 
   it("remembers a peer's newer member list until this node's own log has caught up with it (rule 15)", () => {
@@ -32,14 +32,14 @@ describe('the member lists that peers announce', () => {
     expect(known.recordAnnouncement('a', { index: 7, members: members('a', 'c', 'self') })).toBe(false)
     expect(known.announcedMembers.map(({ id }) => id)).toEqual(['a', 'c', 'self'])
     expect(known.newest(own).index).toBe(7)
-    known.retain({ index: 7, members: members('a', 'c', 'self') }, new Set(['a', 'c']))
+    known.forgetOutdated({ index: 7, members: members('a', 'c', 'self') }, new Set(['a', 'c']))
     expect(known.announcedMembers).toEqual([])
   })
 
   it("forgets a peer's member list once that peer is no longer allowed to connect", () => {
     const known = new PeerConfigurations('self')
     known.recordAnnouncement('x', { index: 7, members: members('x', 'y') })
-    known.retain(own, new Set(['a', 'b']))
+    known.forgetOutdated(own, new Set(['a', 'b']))
     expect(known.announcedMembers).toEqual([])
     expect(known.newest(own)).toBe(own)
   })
@@ -48,7 +48,7 @@ describe('the member lists that peers announce', () => {
     const known = new PeerConfigurations('self')
     const without = { index: 5, members: members('a', 'b') }
     expect(known.isRemoved(without), 'nobody has said anything').toBe(false)
-    known.recordIndex(9, 5)
+    known.recordConfigurationIndex(9, 5)
     expect(known.isRemoved(without), 'others know of more').toBe(false)
     known.recordAnnouncement('a', { index: 9, members: members('a', 'self') })
     expect(known.isRemoved(without)).toBe(false)

@@ -133,7 +133,7 @@ describe('a read replica', () => {
       await using cluster = await withReplica({
         seed: 2,
         nodes: 1,
-        parts: { segmentBytes: 4096, keepBytes: 0 },
+        parts: { segmentBytes: 4096, keptLogBytes: 0 },
       })
       const log = () => cluster.node('n1').internals?.replica.raft.log
       const named = () => log()?.configuration.configuration.members[1]?.log?.id
@@ -221,7 +221,7 @@ describe('a new read replica', () => {
       self: 'n1',
       configuration,
       leader: () => 'n2',
-      change: accept,
+      changeAsLeader: accept,
       request: accept,
       clock: { ...realClock, monotonic: () => 0, timeout: () => new AbortController().signal },
       waitForStatusChange: async () => undefined,

@@ -8,11 +8,11 @@ it('reports the rates and latencies of reads and writes for the last two seconds
   const pass = (rounds: number): void => {
     for (let round = 0; round < rounds; round += 1) {
       now += 500
-      meter.rotate()
+      meter.startNextInterval()
     }
   }
   expect(meter.loads).toEqual({ reads: { perSecond: 0 }, writes: { perSecond: 0 } })
-  meter.rotate()
+  meter.startNextInterval()
   for (let at = 0; at < 98; at += 1) meter.recordWrite(2)
   for (let at = 0; at < 2; at += 1) meter.recordWrite(300)
   meter.countKeysRead(256)

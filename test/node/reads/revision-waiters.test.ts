@@ -6,7 +6,7 @@ import { RevisionWaiters } from '../../../src/node/reads/revision-waiters.ts'
 describe('reads with minRevision', () => {
   function setUp(maxWaiting = 10) {
     const state = { revision: 5 }
-    const waiters = new RevisionWaiters({ maxWaiting, applied: () => state.revision })
+    const waiters = new RevisionWaiters({ maxWaiting, appliedRevision: () => state.revision })
     return { state, waiters }
   }
 

@@ -60,7 +60,7 @@ async function leaveBehind(cluster: SimulatedCluster) {
 it(
   'compacts away the nearly empty log segments that repeated restarts leave behind',
   inVirtualTime(async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 1, nodes: 1, parts: { keepBytes: 65_536 } })
+    await using cluster = await SimulatedCluster.start({ seed: 1, nodes: 1, parts: { keptLogBytes: 65_536 } })
     for (let round = 0; round < 8; round++) {
       await cluster.crash('n1')
       await cluster.startAll()
@@ -70,7 +70,7 @@ it(
 )
 
 describe('a node that was offline', () => {
-  const parts = { segmentBytes: 4096, keepBytes: 0 }
+  const parts = { segmentBytes: 4096, keptLogBytes: 0 }
 
   it(
     'catches up a returning node by snapshot when the log has been compacted past it (rule 26)',

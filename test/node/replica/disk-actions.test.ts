@@ -58,7 +58,7 @@ describe('a failure of the write-ahead log', () => {
   it(
     'a node stops if its write-ahead log fails while it installs a snapshot',
     inVirtualTime(async () => {
-      const fixture = await withStraggler({ segmentBytes: 4096, keepBytes: 0 })
+      const fixture = await withStraggler({ segmentBytes: 4096, keptLogBytes: 0 })
       await using cluster = fixture.cluster
       await sleep(2000)
       await cluster.start(fixture.straggler)

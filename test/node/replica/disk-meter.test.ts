@@ -8,8 +8,8 @@ function metered() {
   const clock = { now: 0 }
   const meter = new DiskMeter({
     clock: { ...realClock, monotonic: () => clock.now },
-    tickTime: () => clock.now,
-    unitBytes: 1000,
+    countedTickTimeMs: () => clock.now,
+    standardWriteBytes: 1000,
   })
   const save = ({ times, ms, bytes }: { times: number; ms: number; bytes: number }) => {
     for (let n = 0; n < times; n++) {
@@ -26,7 +26,7 @@ describe('the meter that detects a slow disk', () => {
   it("scales a large write's duration by its size to judge the disk's speed, but reports the unscaled duration to peers", () => {
     const { meter, save } = metered()
     save({ times: 8, ms: 320, bytes: 32_000 })
-    expect(meter.sustainedWait('log')).toEqual({ ms: 320, unitMs: 10 })
+    expect(meter.sustainedWait('log')).toEqual({ ms: 320, msPerStandardWrite: 10 })
     expect(meter.reportedMs('log')).toBe(320)
   })
 

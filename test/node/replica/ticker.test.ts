@@ -20,7 +20,7 @@ function clock(sleepTicks: number) {
       },
     },
     onTicks: (count) => seen.ticks.push(count),
-    sleepTicks: () => seen.sleepTicks,
+    allowedSleepTicks: () => seen.sleepTicks,
   })
   /** Advances time. The process is paused for the last `stalled` milliseconds. */
   const advance = (ms: number, { stalled = 0 } = {}) => {
@@ -56,10 +56,10 @@ describe("the timer that drives Raft's ticks", () => {
     const { ticker, advance, total } = clock(20)
     advance(5)
     advance(52)
-    expect(ticker.takeElapsed()).toBe(10)
-    expect(ticker.takeElapsed()).toBe(0)
+    expect(ticker.takeElapsedTicks()).toBe(10)
+    expect(ticker.takeElapsedTicks()).toBe(0)
     advance(47)
-    expect(ticker.takeElapsed()).toBe(9)
+    expect(ticker.takeElapsedTicks()).toBe(9)
     advance(1)
     expect(total()).toBe(2)
   })
@@ -83,7 +83,7 @@ describe("the timer that drives Raft's ticks", () => {
     advance(5000, { stalled: 4990 })
     expect(seen.ticks).toEqual([1])
     advance(50)
-    expect(ticker.takeElapsed()).toBe(10)
+    expect(ticker.takeElapsedTicks()).toBe(10)
   })
 
   it('fires no more after it is stopped', () => {

@@ -55,6 +55,6 @@ it.each([
     )
     await delay(10)
     expect(replica.status.leader).toBe('peer-n1')
-    expect(replica.isRegistered).toBe(usesClock)
+    expect(replica.hasIncarnation).toBe(usesClock)
   }),
 )

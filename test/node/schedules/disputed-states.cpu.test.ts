@@ -15,7 +15,7 @@ import {
   write,
 } from './steps.ts'
 
-const parts = { segmentBytes: 4096, keepBytes: 1024 }
+const parts = { segmentBytes: 4096, keptLogBytes: 1024 }
 
 /**
  * Changes `EUR 100` to `EUR 900` in the entries that the node receives, like a flipped bit in memory. Its

@@ -26,7 +26,7 @@ it(
     await cluster.start('n3')
     await eventually('the registration', () => cluster.node('n3').status?.lastIndex === before + 1)
     await delay(50)
-    const isEarly = replicaOf(cluster, 'n3').isRegistered
+    const isEarly = replicaOf(cluster, 'n3').hasIncarnation
     for (const release of releases) release()
     expect(isEarly).toBe(false)
     await write(cluster, 'n3', 'key')

@@ -19,13 +19,13 @@ import {
 
 const ignoringHandlers: TransportHandlers = {
   message: () => {},
-  progress: () => {},
+  partialMessage: () => {},
   connected: () => {},
   disconnected: () => {},
   request: async () => ({ type: 'refused', reason: 'n4 answers nothing' }),
   refused: () => {},
   refusedByPeer: () => {},
-  claimed: () => {},
+  claimedByOtherCluster: () => {},
 }
 
 /**

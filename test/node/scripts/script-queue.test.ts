@@ -42,7 +42,7 @@ function setUp() {
   const queue = new ScriptQueue({
     log,
     evaluators,
-    isFull: () => false,
+    areDisksFull: () => false,
     logTime: () => 1,
     clock: { ...realClock, monotonic: () => now },
   })

@@ -42,7 +42,7 @@ describe('a file snapshot', () => {
     const root = await testStates.directory()
     const ask = respondWith(from.sender)
     const to = await createReceiver(async (peer, request) => change(await ask(peer, request), request), {
-      offer: async ({ levelDb: level }) => {
+      offerToRaft: async ({ levelDb: level }) => {
         state = (
           await testStates.open(level, { bootstrapRecord: { ...bootstrapRecord, valueBytes: 2 ** 20 } })
         ).state

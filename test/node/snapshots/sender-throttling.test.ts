@@ -15,7 +15,7 @@ async function transferMs({ isRead }: { readonly isRead: boolean }): Promise<num
     seed: 4,
     electionMs: 1000,
     bootstrapRecord: { valueBytes: 2 ** 20, heartbeatMs: 100 },
-    parts: { segmentBytes: 4096, keepBytes: 0 },
+    parts: { segmentBytes: 4096, keptLogBytes: 0 },
     onLog: (_, message) => loggedAt.set(message, performance.now()),
   })
   const leader = await cluster.leader()

@@ -94,7 +94,7 @@ describe('the snapshot receiver', () => {
   it('discards a snapshot that is no longer needed when it has arrived', async () => {
     const { sender } = await createSender(testStates)
     const { run, seen } = await createReceiver(respondWith(sender), {
-      offer: async () => {
+      offerToRaft: async () => {
         seen.needed = undefined
         return false
       },
@@ -112,7 +112,7 @@ describe('the snapshot receiver', () => {
     const discarded: [string, boolean][] = []
     const { run, seen } = await createReceiver(respondWith(sender), {
       openLevel: async () => level,
-      offer: () => {
+      offerToRaft: () => {
         seen.needed = undefined
         return offer()
       },

@@ -37,7 +37,7 @@ describe('the snapshot sender', () => {
     clock.now += 2
     expect((await pinSnapshot(sender)).index).toBe(21)
     // A receiver of the older snapshot still needs the log entries after it.
-    expect(sender.lowestIndex).toBe(20)
+    expect(sender.lowestPinnedIndex).toBe(20)
   })
 
   it('releases a pinned snapshot after ten minutes without a read, and not before (rule 26)', async () => {
@@ -48,10 +48,10 @@ describe('the snapshot sender', () => {
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toMatchObject({ type: 'chunk' })
     clock.now += 599_000
     sender.tick()
-    expect(sender.lowestIndex).toBe(20)
+    expect(sender.lowestPinnedIndex).toBe(20)
     clock.now += 1001
     sender.tick()
-    expect(sender.lowestIndex).toBeUndefined()
+    expect(sender.lowestPinnedIndex).toBeUndefined()
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toMatchObject({ type: 'refused' })
   })
 
@@ -69,7 +69,7 @@ describe('the snapshot sender', () => {
     await pinSnapshot(fixture.sender)
     fixture.machine = undefined
     fixture.sender.tick()
-    expect(fixture.sender.lowestIndex).toBeUndefined()
+    expect(fixture.sender.lowestPinnedIndex).toBeUndefined()
     expect(await fixture.sender.respond({ type: 'holdSnapshot' })).toMatchObject({
       type: 'refused',
       reason: expect.stringContaining('no intact state'),

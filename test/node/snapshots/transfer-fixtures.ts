@@ -142,7 +142,7 @@ export async function createReceiver(
       seen.discarded.push(directory)
       await level?.close()
     },
-    offer: async (loaded) => {
+    offerToRaft: async (loaded) => {
       seen.offered.push(loaded)
       seen.needed = undefined
       return true

@@ -117,6 +117,6 @@ it.each([
     replica.step({ ...heartbeat, ...peers, since }, { incarnation: 1 })
     await delay(10)
     expect(replica.raft.leader).toBe(peers.from)
-    expect(replica.isRegistered).toBe(usesClock)
+    expect(replica.hasIncarnation).toBe(usesClock)
   }),
 )

@@ -44,13 +44,13 @@ describe('a node that was recovered from a lost quorum', () => {
       await using cluster = await stopped(1)
       const { findings, recovered } = await recoverFrom(cluster, 'n1')
       expect(findings.configuration.members).toHaveLength(3)
-      expect(recovered.formerId).toBe(findings.clusterId)
+      expect(recovered.formerClusterId).toBe(findings.clusterId)
       await cluster.start('n1')
       await cluster.ready(['n1'])
       for (let at = 0; at < 20; at++) expect(await cluster.get('n1', `key-${at}`)).toBe(`value-${at}`)
       const { id, members } = cluster.node('n1').cluster()
       expect(id).toBe(recovered.clusterId)
-      expect(id).not.toBe(recovered.formerId)
+      expect(id).not.toBe(recovered.formerClusterId)
       expect(members.map((member) => [member.id, member.voter])).toEqual([['n1', true]])
       const requestId = { type: 'session', session, seq: 1, acked: 0 } as const
       const { outcome } = await cluster.change('n1', { type: 'set', key: 'more', value: 'x', requestId })
@@ -76,8 +76,8 @@ describe('a node that was recovered from a lost quorum', () => {
       expect(await cluster.get('n1', 'whose')).toBe('new')
       expect(['n1', 'n2', 'n3'].map((id) => cluster.node(id).cluster().id)).toEqual([
         recovered.clusterId,
-        recovered.formerId,
-        recovered.formerId,
+        recovered.formerClusterId,
+        recovered.formerClusterId,
       ])
       for (const peer of ['peer-n2', 'peer-n3'])
         expect(cluster.network.isConnected('peer-n1', peer)).toBe(false)
@@ -181,9 +181,9 @@ async function createStoppedMember(
     options.members === undefined ? bootstrapRecord.configuration : configurationOf(...options.members)
   await storage.bootstrap({ ...bootstrapRecord, configuration })
   await storage.finishBootstrap()
-  const { opened } = storage
-  if (opened === undefined) throw new Error('bootstrapped and not open')
-  const { wal, machine } = opened
+  const { logAndState } = storage
+  if (logAndState === undefined) throw new Error('bootstrapped and not open')
+  const { wal, machine } = logAndState
   await wal.append({ hardState: { term: 3, votedFor: 'another' }, entries: [] })
   for (let index = 1; index <= 12; index++) await wal.append({ entries: [noop(index)] })
   await machine.apply(Array.from({ length: 10 }, (_, at) => noop(at + 1)))
@@ -205,9 +205,9 @@ describe('the source of a recovery', () => {
     const recovered = await recover(stoppedMember.asRecovery, findings)
     expect(recovered).toMatchObject({ clusterId: newId, last: { index: 12, term: 2 } })
     const storage = await stoppedMember.open()
-    expect(storage.opened?.hardState).toEqual({ term: 4, votedFor: undefined })
-    expect(storage.opened?.machine).toMatchObject({ lastApplied: 12, clusterId: newId })
-    expect(storage.opened?.machine.configuration.members).toMatchObject([{ peer: self, voter: true }])
+    expect(storage.logAndState?.hardState).toEqual({ term: 4, votedFor: undefined })
+    expect(storage.logAndState?.machine).toMatchObject({ lastApplied: 12, clusterId: newId })
+    expect(storage.logAndState?.machine.configuration.members).toMatchObject([{ peer: self, voter: true }])
     expect([...(await stoppedMember.disk.list('/data'))].sort()).toEqual([
       'catching-up',
       'lock',
@@ -228,7 +228,7 @@ describe('the source of a recovery', () => {
       const recovered = await recover(stoppedMember.asRecovery, findings)
       expect(recovered.last.index).toBe(10)
       const storage = await stoppedMember.open()
-      expect(storage.rebuilding).toBeUndefined()
+      expect(storage.rebuildingMarker).toBeUndefined()
       expect(storage.bootstrapState).toMatchObject({
         type: 'bootstrapped',
         begun: true,
@@ -274,17 +274,17 @@ describe('a recovery', () => {
       if (done !== 'stopped') break
       await stoppedMember.losePower()
       const storage = await stoppedMember.open()
-      const { opened } = storage
-      expect(opened?.machine.lastApplied).toBeGreaterThanOrEqual(10)
-      const clusterId = opened?.wal.base.bootstrapRecord.clusterId
-      expect(opened?.machine.clusterId).toBe(clusterId)
+      const { logAndState } = storage
+      expect(logAndState?.machine.lastApplied).toBeGreaterThanOrEqual(10)
+      const clusterId = logAndState?.wal.base.bootstrapRecord.clusterId
+      expect(logAndState?.machine.clusterId).toBe(clusterId)
       expect([bootstrapRecord.clusterId, newId]).toContain(clusterId)
       // In the old cluster the last two entries were not known to be committed.
-      if (clusterId === bootstrapRecord.clusterId) expect(opened?.machine.lastApplied).toBe(10)
+      if (clusterId === bootstrapRecord.clusterId) expect(logAndState?.machine.lastApplied).toBe(10)
       if (clusterId === newId) {
         begun++
-        expect(opened?.machine.lastApplied).toBe(12)
-        expect(opened?.hardState).toEqual({ term: 4, votedFor: undefined })
+        expect(logAndState?.machine.lastApplied).toBe(12)
+        expect(logAndState?.hardState).toEqual({ term: 4, votedFor: undefined })
         expect(await stoppedMember.disk.list('/data')).not.toContain('recovering')
       }
       await storage.close()

@@ -132,8 +132,8 @@ async function stoppedNode(
 }
 
 function open(storage: Storage) {
-  if (storage.opened === undefined) throw new Error('the storage has no log and state')
-  return storage.opened
+  if (storage.logAndState === undefined) throw new Error('the storage has no log and state')
+  return storage.logAndState
 }
 
 describe('a data directory', () => {
@@ -169,7 +169,7 @@ describe('a data directory', () => {
     await host.losePower()
     const again = await host.open()
     expect(again.bootstrapState).toEqual({ type: 'bootstrapped', bootstrapRecord, begun: true })
-    expect(again.opened?.wal.recovered).toMatchObject({
+    expect(again.logAndState?.wal.recovered).toMatchObject({
       lastIndex: 0,
       configurations: [{ index: 0, configuration }],
     })
@@ -201,9 +201,9 @@ describe('a lost log', () => {
     await host.corruptLog('batch')
     const storage = await host.open()
     const { wal, machine, hardState } = open(storage)
-    expect(storage.rebuilding?.why).toContain('The log is corrupt: in /data/log/segment-0000000001.wal')
-    expect(storage.rebuilding?.incarnation).toBeGreaterThan(incarnation)
-    expect(wal.recovered.incarnation).toBeGreaterThanOrEqual(storage.rebuilding?.incarnation ?? 0)
+    expect(storage.rebuildingMarker?.why).toContain('The log is corrupt: in /data/log/segment-0000000001.wal')
+    expect(storage.rebuildingMarker?.incarnation).toBeGreaterThan(incarnation)
+    expect(wal.recovered.incarnation).toBeGreaterThanOrEqual(storage.rebuildingMarker?.incarnation ?? 0)
     expect(wal.base).toMatchObject({ index: 10, term: 2, directory: 'state-0' })
     expect(machine.lastApplied).toBe(10)
     expect(hardState).toEqual({ term: 2, votedFor: self })
@@ -226,7 +226,7 @@ describe('a lost log', () => {
     const { incarnation } = open(last).wal.recovered
     await last.close()
     host.disk.flip((await host.segments()).at(-1) ?? '', 100 * 8)
-    expect((await host.open()).rebuilding?.incarnation).toBeGreaterThan(incarnation)
+    expect((await host.open()).rebuildingMarker?.incarnation).toBeGreaterThan(incarnation)
   })
 
   it('remembers across restarts that the log was lost, until the cluster has accepted the new log (rule 7)', async () => {
@@ -235,13 +235,13 @@ describe('a lost log', () => {
     const first = await host.open()
     await first.close()
     const again = await host.open()
-    expect(again.rebuilding).toEqual(first.rebuilding)
+    expect(again.rebuildingMarker).toEqual(first.rebuildingMarker)
     expect(again.repairs).toHaveLength(1)
-    if (again.opened === undefined)
+    if (again.logAndState === undefined)
       await again.join({ bootstrapRecord, configuration: bootstrapRecord.configuration, incarnation: 0 })
     await again.recordLogAdmitted()
     await again.close()
-    expect((await host.open()).rebuilding).toBeUndefined()
+    expect((await host.open()).rebuildingMarker).toBeUndefined()
   })
 
   it('gives the new log another id at each start, until the cluster has accepted the log (rule 7)', async () => {
@@ -268,12 +268,12 @@ describe('a lost log', () => {
         const opening = await Promise.race([stopped, host.open()])
         await host.losePower()
         const storage = await host.open()
-        expect(storage.rebuilding?.incarnation).toBeGreaterThan(incarnation)
+        expect(storage.rebuildingMarker?.incarnation).toBeGreaterThan(incarnation)
         expect(storage.repairs.length).toBeLessThanOrEqual(1)
         if (where === 'headers') expect(storage.bootstrapState.type).toBe('rebuilding')
         else
           expect(open(storage).wal.recovered.incarnation).toBeGreaterThanOrEqual(
-            storage.rebuilding?.incarnation ?? 0,
+            storage.rebuildingMarker?.incarnation ?? 0,
           )
         expect(await host.names()).toContain('log.damaged-1')
         if (opening !== 'stopped') return expect(stop).toBeGreaterThan(10)
@@ -301,7 +301,7 @@ describe('a lost log', () => {
     const third = await host.open()
     await third.join({ bootstrapRecord, configuration: configurationOf('n1', 'n2'), incarnation: 0 })
     expect(open(third).wal.base).toMatchObject({ index: 10, term: 2, directory: 'state-0' })
-    expect(third.rebuilding).toBeDefined()
+    expect(third.rebuildingMarker).toBeDefined()
   })
 
   it('detects a lost log if the log directory is missing but a state exists', async () => {
@@ -309,7 +309,7 @@ describe('a lost log', () => {
     await host.disk.removeDirectory(log)
     const storage = await host.open()
     expect(storage.bootstrapState).toMatchObject({ type: 'rebuilding', clusterId: bootstrapRecord.clusterId })
-    expect(storage.rebuilding?.why).toContain('is missing, though state-0 in /data came from one')
+    expect(storage.rebuildingMarker?.why).toContain('is missing, though state-0 in /data came from one')
   })
 
   it('starts again from the bootstrap record if both the Raft log and LevelDB are corrupt', async () => {
@@ -330,7 +330,7 @@ describe('a lost log', () => {
     await host.corruptLog('batch')
     const storage = await host.open()
     const directory = await storage.nextStateDirectory()
-    await (await storage.states.createFile(directory, '000005.ldb')).close()
+    await (await storage.stateDirectories.createFile(directory, '000005.ldb')).close()
     await storage.recordLogAdmitted()
     expect(await host.names()).toContain(directory)
   })
@@ -339,10 +339,10 @@ describe('a lost log', () => {
     const { host } = await stoppedNode()
     await host.corruptLog('batch')
     const storage = await host.open()
-    const { wal, machine } = storage.opened ?? expect.unreachable()
+    const { wal, machine } = storage.logAndState ?? expect.unreachable()
     const replaced = wal.base.directory
     const directory = await storage.nextStateDirectory()
-    const level = await storage.states.openLevel(directory)
+    const level = await storage.stateDirectories.openLevel(directory)
     const builder = await StateMachine.open({
       level,
       bootstrapRecord,
@@ -385,7 +385,7 @@ describe('a corrupt state', () => {
     host.corruptPaths.add('/data/state-0')
     const storage = await host.open()
     const { wal, machine } = open(storage)
-    expect(storage.rebuilding).toBeUndefined()
+    expect(storage.rebuildingMarker).toBeUndefined()
     expect(wal.base).toMatchObject({ index: 0, directory: 'state-1' })
     expect(wal.recovered.lastIndex).toBe(12)
     await machine.apply(noops(1, 12))
@@ -432,7 +432,7 @@ describe('a corrupt state', () => {
     const { host } = await stoppedNode({ compacted: true })
     host.corruptPaths.add('/data/state-0')
     const first = await host.open()
-    expect(first.opened).toBeUndefined()
+    expect(first.logAndState).toBeUndefined()
     expect(first.logOnly?.wal.recovered.lastIndex).toBe(20)
     expect(first.bootstrapState).toMatchObject({ type: 'bootstrapped', begun: true })
     await first.close()
@@ -440,7 +440,7 @@ describe('a corrupt state', () => {
     const again = await host.open()
     expect(again.logOnly?.why).toBe('The state in /data/state-0 is corrupt: so it is.')
     const directory = await again.nextStateDirectory()
-    const level = await again.states.openLevel(directory)
+    const level = await again.stateDirectories.openLevel(directory)
     const { configuration } = bootstrapRecord
     // Create a complete state at entry 15, as a snapshot would deliver it.
     const builder = await StateMachine.open({
@@ -497,10 +497,10 @@ describe('a corrupt state', () => {
     host.files = { type: 'intact', bytes: 1 }
     const storage = await host.open()
     const directory = await storage.nextStateDirectory()
-    await (await storage.states.createFile(directory, '000005.ldb')).close()
+    await (await storage.stateDirectories.createFile(directory, '000005.ldb')).close()
     host.files = { type: 'corrupt', why: '000005.ldb: the block at 0 fails its checksum' }
     host.onOpen = () => Promise.reject(new Error('LevelDB has opened it'))
-    await expect(storage.states.openLevel(directory)).rejects.toThrow(StateCorruptError)
+    await expect(storage.stateDirectories.openLevel(directory)).rejects.toThrow(StateCorruptError)
   })
 
   it('after three crashes in an hour, rereads the LevelDB files without the page cache and finds an unreadable file (rule 9)', async () => {
@@ -675,6 +675,6 @@ describe('a second repair within an hour', () => {
     await expect(host.open()).rejects.toThrow(/^ALARM: The log is corrupt.*less than an hour ago/)
     expect(await host.names()).toEqual(before)
     host.now += hour
-    expect((await host.open()).rebuilding).toBeDefined()
+    expect((await host.open()).rebuildingMarker).toBeDefined()
   })
 })

@@ -212,7 +212,7 @@ describe('the scheduler of watches that read past changes from disk', () => {
     const readPages = async (team: string): Promise<void> => {
       for (let pages = 0; pages < 3; pages++) {
         const ticket = scheduler.requestSlot({ team, token: team }, 1)
-        await ticket.slotGranted.promise
+        await ticket.mayReserveMemory.promise
         await scheduler.read(ticket, turn, () => false)
         await turn()
       }
@@ -232,7 +232,7 @@ describe('the scheduler of watches that read past changes from disk', () => {
     const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
     for (let n = 0; n < 100; n++) scheduler.requestSlot({ team: 'a', token: 'without memory' }, n)
     const granted = vi.fn()
-    void scheduler.requestSlot({ team: 'a', token: 'other' }, 100).slotGranted.promise.then(granted)
+    void scheduler.requestSlot({ team: 'a', token: 'other' }, 100).mayReserveMemory.promise.then(granted)
     await turn()
     expect(granted).not.toHaveBeenCalled()
     now = 1000
@@ -246,7 +246,7 @@ describe('the scheduler of watches that read past changes from disk', () => {
     const served: string[] = []
     const readPage = async (team: string): Promise<void> => {
       const ticket = scheduler.requestSlot({ team, token: team }, 1)
-      await ticket.slotGranted.promise
+      await ticket.mayReserveMemory.promise
       await scheduler.read(
         ticket,
         async () => served.push(team),

@@ -15,7 +15,7 @@ import {
   encodeRequest,
   encodeResponse,
   type Greeting,
-  minBytes,
+  minEncodedBytes,
   WireError,
 } from '../../../src/node/wire/wire.ts'
 import { errorCodes } from '../../../src/protocol/errors.ts'
@@ -376,7 +376,7 @@ describe('messages between members', () => {
       const message: PeerMessage = { type: 'raft', message: { ...link, term: 5, ...body } }
       expect(encodePeerMessage(message, link).toString('hex'), body.type).toBe(bytes.toString('hex'))
       expect(decodePeerMessage(bytes, link)).toEqual(message)
-      expect(minBytes(message)).toBe(bytes.length)
+      expect(minEncodedBytes(message)).toBe(bytes.length)
     }
   })
 
@@ -412,7 +412,7 @@ describe('messages between members', () => {
       fc.property(peerMessage, (message) => {
         const bytes = encodePeerMessage(message, link)
         expect(decodePeerMessage(bytes, link)).toEqual(message)
-        expect(minBytes(message)).toBeLessThanOrEqual(bytes.length)
+        expect(minEncodedBytes(message)).toBeLessThanOrEqual(bytes.length)
       }),
       { numRuns: 1_000 },
     )

@@ -77,9 +77,9 @@ describe('a command that a member could not receive or apply', () => {
       'b',
       { attempt: 1, batch: { peer: 'b', incarnation: 1, acked: 0, commands } },
       {
-        freeBytes: Number.POSITIVE_INFINITY,
-        maxVersion: 5,
-        isFull: false,
+        freeQueueBytes: Number.POSITIVE_INFINITY,
+        maxCommandVersion: 5,
+        areDisksFull: false,
         appliedIndex: 0,
         loggedCommands: { isComplete: true, removeLoggedFrom: (all) => all },
       },

@@ -33,10 +33,16 @@ describe('commands that followers forward to the leader', () => {
       { cacheBytes: 1000 },
     )
     const loggedCommands = new LoggedCommands(log)
-    const leading = { freeBytes: 1000, maxVersion: 1, isFull: false, loggedCommands, appliedIndex: 7 }
-    const add = (from: string, of: CommandBatch, freeBytes = 1000) => {
+    const leading = {
+      freeQueueBytes: 1000,
+      maxCommandVersion: 1,
+      areDisksFull: false,
+      loggedCommands,
+      appliedIndex: 7,
+    }
+    const add = (from: string, of: CommandBatch, freeQueueBytes = 1000) => {
       attempts++
-      forwarded.receive(from, { attempt: attempts, batch: of }, { ...leading, freeBytes })
+      forwarded.receive(from, { attempt: attempts, batch: of }, { ...leading, freeQueueBytes })
     }
     /** Appends the commands with these numbers to the leader's log. */
     const append = (...numbers: number[]) => {
@@ -87,7 +93,7 @@ describe('commands that followers forward to the leader', () => {
     const commands = mixed.commands.map((command) =>
       command.number === 2 ? { ...command, bytes: set } : command,
     )
-    forwarded.receive('b', { attempt: 1, batch: { ...mixed, commands } }, { ...leading, isFull: true })
+    forwarded.receive('b', { attempt: 1, batch: { ...mixed, commands } }, { ...leading, areDisksFull: true })
     expect(refusals).toEqual([['b', 1, [2], 'storage-full']])
     expect(forwarded.take(1000)).toEqual([batch(1, 3)])
   })
@@ -113,7 +119,7 @@ describe('commands that followers forward to the leader', () => {
     const doctored = Buffer.from(bytes)
     doctored[1] = 99
     const sent = { attempt: 1, batch: { ...batch(1), commands: [{ number: 1, bytes: doctored }] } }
-    forwarded.receive('b', sent, { ...leading, maxVersion: 100 })
+    forwarded.receive('b', sent, { ...leading, maxCommandVersion: 100 })
     expect(refusals).toEqual([['b', 1, [1], 'invalid-request']])
   })
 

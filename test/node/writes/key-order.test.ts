@@ -41,7 +41,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
     self: 'a',
     maxWaitingBytes: 1e6,
     maxUnansweredBytes: 1e6,
-    freeBytes: () => 1e6,
+    freeQueueBytes: () => 1e6,
     appliedIndex: () => 0,
     inquireAfterMs: 1000,
     clock: { ...realClock, monotonic: () => clock.now },

@@ -16,12 +16,12 @@ const executed: CommandResult = {
 
 function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number } = {}) {
   const clock = { now: 0 }
-  const log = { applied: 0, freeBytes: Number.POSITIVE_INFINITY }
+  const log = { applied: 0, freeQueueBytes: Number.POSITIVE_INFINITY }
   const commands = new PendingProposals({
     self: 'a',
     maxWaitingBytes: options.maxWaitingBytes ?? 1000,
     maxUnansweredBytes: options.maxUnansweredBytes ?? 10_000,
-    freeBytes: () => log.freeBytes,
+    freeQueueBytes: () => log.freeQueueBytes,
     appliedIndex: () => log.applied,
     inquireAfterMs: 1000,
     clock: { ...realClock, monotonic: () => clock.now },
@@ -249,7 +249,7 @@ describe("a node's commands that wait to be committed", () => {
     const { log, add, addBytes, taken } = setUp({ maxWaitingBytes: 20, maxUnansweredBytes: 20 })
     const trim = encodeCommand({ type: 'trimHistory', store: 1, maxBytes: 2 ** 40 })
     add(20)
-    log.freeBytes = 0
+    log.freeQueueBytes = 0
     await expect(add()).rejects.toMatchObject({ code: 'overloaded' })
     addBytes(trim)
     await expect(addBytes(trim)).rejects.toMatchObject({ code: 'overloaded' })
@@ -317,7 +317,7 @@ describe("a node's commands that wait to be committed", () => {
 
   it('refuses a command as overloaded at once if this node is the leader and its log has no capacity left', async () => {
     const { log, commands, add } = setUp()
-    log.freeBytes = 0
+    log.freeQueueBytes = 0
     await expect(add(1)).rejects.toMatchObject({ code: 'overloaded', outcome: 'none' })
     expect(commands.size).toBe(0)
   })

@@ -13,7 +13,7 @@ function read(text: string, env = {}) {
   const reader = new ConfigReader('cluster.yml', text, env)
   const rules = readLogins(reader, { ...reader.root, path: 'logins' }, env)
   expect(reader.bootstrapErrors).toEqual([])
-  return { rules, errors: reader.errors, newKeys: reader.newKeys }
+  return { rules, errors: reader.errors, newKeys: reader.keysUnknownToPreviousRelease }
 }
 
 const web = {
@@ -36,7 +36,7 @@ it('a login rule in cluster.yml is parsed with its defaults, and claim values su
         issuer: {
           type: 'kubernetes',
           apiServer: 'https://[::1]:9',
-          account: expect.stringMatching(/serviceaccount$/),
+          serviceAccountDirectory: expect.stringMatching(/serviceaccount$/),
         },
         audience: 'a',
         audienceClaim: 'aud',
@@ -157,16 +157,19 @@ describe('the warnings about login rules', () => {
   )
 
   it("warns if a Kubernetes login rule uses the API server's default audience", async () => {
-    const account = await mkdtemp(join(tmpdir(), 'trivet-account-'))
-    onTestFinished(() => rm(account, { recursive: true }))
-    const issuer = { type: 'kubernetes', apiServer: undefined, account } as const
+    const serviceAccountDirectory = await mkdtemp(join(tmpdir(), 'trivet-account-'))
+    onTestFinished(() => rm(serviceAccountDirectory, { recursive: true }))
+    const issuer = { type: 'kubernetes', apiServer: undefined, serviceAccountDirectory } as const
     const rules = read(JSON.stringify([web])).rules.map((rule) => ({ ...rule, issuer }))
     expect(await warningsAboutLoginRules(rules)).toEqual([])
     for (const [aud, count] of [
       ['k3s', 0],
       ['shop', 1],
     ] as const) {
-      await writeFile(join(account, 'token'), new UnsecuredJWT({ aud: ['api', aud] }).encode())
+      await writeFile(
+        join(serviceAccountDirectory, 'token'),
+        new UnsecuredJWT({ aud: ['api', aud] }).encode(),
+      )
       expect(await warningsAboutLoginRules(rules)).toHaveLength(count)
     }
   })

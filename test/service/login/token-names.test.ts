@@ -25,7 +25,7 @@ it.each([
   (sub, name) => {
     const reader = new ConfigReader('cluster.yml', text, {})
     const rule = readLogins(reader, reader.root, {}).find((one) => name.startsWith(one.name))
-    expect([reader.errors, reader.newKeys]).toEqual([[], []])
+    expect([reader.errors, reader.keysUnknownToPreviousRelease]).toEqual([[], []])
     if (rule === undefined) throw new Error('The rule is missing')
     const claims = { iss, sub, aud: 'trivet', '/role': 'writer', id: 7 }
     checkConditions(rule, claims)

@@ -642,12 +642,12 @@ describe('a node that fetches the signing keys of a JWT issuer', () => {
 it("fetches Kubernetes' signing keys only from the API server, using the pod's token and CA", async () => {
   const server = await startIssuer({ tls: true })
   const elsewhere = await startIssuer({ tls: true })
-  const account = await mkdtemp(join(tmpdir(), 'trivet-account-'))
-  onTestFinished(() => rm(account, { recursive: true }))
-  await writeFile(join(account, 'token'), 'of-the-pod\n')
-  await copyFile(certificateFile, join(account, 'ca.crt'))
+  const serviceAccountDirectory = await mkdtemp(join(tmpdir(), 'trivet-account-'))
+  onTestFinished(() => rm(serviceAccountDirectory, { recursive: true }))
+  await writeFile(join(serviceAccountDirectory, 'token'), 'of-the-pod\n')
+  await copyFile(certificateFile, join(serviceAccountDirectory, 'ca.crt'))
   server.discovery = { issuer: elsewhere.url, jwks_uri: elsewhere.url + keysPath }
-  const issuer = { type: 'kubernetes', apiServer: server.url, account } as const
+  const issuer = { type: 'kubernetes', apiServer: server.url, serviceAccountDirectory } as const
   const { tryLogin } = await serve(
     server.rule('web', { issuer }),
     server.rule('other', { issuer, audience: elsewhere.url }),

@@ -2,8 +2,8 @@
 // created for an existing state (safety rule 6).
 
 import { describe, expect, it } from 'vitest'
-import { logRecordAt } from '../../../src/node/model/membership.ts'
-import { compactUpTo } from '../../../src/node/repair/compaction.ts'
+import { recordedLogIdentityAt } from '../../../src/node/model/membership.ts'
+import { lastCompactableIndex } from '../../../src/node/repair/compaction.ts'
 import { maxRememberedStarts } from '../../../src/raft/log-identity.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import type { Wal } from '../../../src/store/wal/wal.ts'
@@ -127,12 +127,12 @@ describe('compaction', () => {
     }
     await wal.append({ entries: [{ type: 'noop', index: 2, term: 3 }] })
     const bytesAfter = (index: number) => wal.fileBytesAfter(index)
-    const index = compactUpTo({
+    const index = lastCompactableIndex({
       baseIndex: 0,
       durableIndex: 2,
       indexesNeededByMembers: [],
       bytesAfter,
-      keepBytes: 8 * 65_536,
+      keptLogBytes: 8 * 65_536,
     })
     expect(index).toBe(1)
     wal.compact({ index, term: entryAt(1).term })
@@ -305,7 +305,7 @@ it('the log counts only a limited number of node restarts until a configuration 
   }
   for (let start = 1; start < maxRememberedStarts; start++) await restart()
   expect(await restart()).toBe(maxRememberedStarts)
-  const log = logRecordAt(1, wal.recovered.identity)
+  const log = recordedLogIdentityAt(1, wal.recovered.identity)
   const members = configurationOf('n1').members.map((member) => ({ ...member, peer: node, log }))
   await wal.append({
     hardState: { term: 1, votedFor: undefined },

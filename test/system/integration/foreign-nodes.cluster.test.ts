@@ -57,7 +57,7 @@ describe('a running cluster', () => {
     let received = 0
     await nonMember.start({
       message: () => received++,
-      progress: () => {},
+      partialMessage: () => {},
       connected: () => {
         connected = true
       },
@@ -65,7 +65,7 @@ describe('a running cluster', () => {
       request: async () => ({ type: 'refused', reason: 'no' }),
       refused: () => {},
       refusedByPeer: () => {},
-      claimed: () => {},
+      claimedByOtherCluster: () => {},
     })
     try {
       nonMember.setPeers([{ peer: target.peer, id: 'n1', addresses: [cluster.node('n1').p2p] }])

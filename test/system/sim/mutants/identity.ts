@@ -49,7 +49,7 @@ export const identity: readonly Mutant[] = [
   mutantOf(
     'takes the time from a deposed leader',
     'node/health/cluster-view.ts',
-    "status.time, isLeader && role !== 'leader'",
+    "status.time, isFromCurrentLeader && role !== 'leader'",
     "status.time, status.role === 'leader'",
     withFaults(['pause under clocks set back'], {
       ...calm,

@@ -105,10 +105,10 @@ export const storage: readonly Mutant[] = [
     'lets the old state go before the log names the new one',
     'node/storage/storage.ts',
     `    await wal.install(newBase)
-    await this.opened?.machine.close()
+    await this.logAndState?.machine.close()
 `,
-    `    await this.opened?.machine.close()
-    await this.states.removeUnneeded((name) => name === newBase.directory)
+    `    await this.logAndState?.machine.close()
+    await this.stateDirectories.removeUnneeded((name) => name === newBase.directory)
     await wal.install(newBase)
 `,
   ),

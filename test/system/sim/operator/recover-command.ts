@@ -86,7 +86,7 @@ export async function keysAfterRecovery(
     return new Set()
   }
   const storage = await Storage.open({ ...place, onNotice: () => {}, onFailure: () => {} })
-  const listed = await storage.opened?.machine.reads.list({ store, limit: 1000, maxBytes: 2 ** 20 })
+  const listed = await storage.logAndState?.machine.reads.list({ store, limit: 1000, maxBytes: 2 ** 20 })
   await storage.close()
   return new Set(listed?.items.map(({ key }) => Buffer.from(key).toString())).intersection(new Set(keys))
 }
