@@ -49,7 +49,10 @@ type AdmissionQueueOptions = {
   readonly clock: Pick<Clock, 'monotonic'>
 }
 
-/** An encoded command that needs admission. `lane` names the queue for its team and its type of command. */
+/**
+ * An encoded command that needs admission. `teamLaneName` names the queue for its team and its type of
+ * command.
+ */
 export type ExpensiveCommand = {
   readonly bytes: Uint8Array
   readonly teamLaneName: string

@@ -21,7 +21,7 @@ export type Issuer =
   | { readonly type: 'keys'; readonly iss: string; readonly keys: string }
   /**
    * The issuer is the Kubernetes API server. `apiServer` is its URL, which is undefined outside a pod.
-   * `account` is the directory with the pod's token and CA certificate.
+   * `serviceAccountDirectory` is the directory with the pod's token and CA certificate.
    */
   | {
       readonly type: 'kubernetes'

@@ -23,8 +23,8 @@ export type BootstrapWait =
       readonly nodes: readonly string[]
     }
   /**
-   * The `nodes` do not know this node as a member. `isCertain` is true if they belong to a cluster. Otherwise
-   * they may be empty nodes with a different configuration file.
+   * The `nodes` do not know this node as a member. `doNodesHaveCluster` is true if they belong to a cluster.
+   * Otherwise they may be empty nodes with a different configuration file.
    */
   | { readonly type: 'not-member'; readonly nodes: readonly string[]; readonly doNodesHaveCluster: boolean }
   | { readonly type: 'refused'; readonly nodes: readonly string[]; readonly reason: string }
@@ -43,8 +43,8 @@ export type Exclusion =
   | { readonly type: 'removed' }
   | { readonly type: 'draining' }
   /**
-   * This node has lost its disk, and has then bootstrapped a second cluster by mistake. `by` is a member of
-   * the first cluster, which still lists this node as a member.
+   * This node has lost its disk, and has then bootstrapped a second cluster by mistake. `claimingMemberId` is
+   * a member of the first cluster, which still lists this node as a member.
    */
   | { readonly type: 'claimed'; readonly claimingMemberId: string; readonly clusterId: string }
 

@@ -44,9 +44,9 @@ type RestoredCopy = { readonly host: HostEnvironment; readonly own: NodeFacts }
 const omitRestoredFlagAdvice = 'Leave out --restored, TRIVET_RESTORED and restoredVolumes.'
 
 /**
- * Explains why the only voter of a cluster cannot start from a copy of its data with `--restored`. `hasUnknownNodes`
- * is true if the configuration file lists nodes that are not members in that copy. `replicas` are the read
- * replicas that the copy lists.
+ * Explains why the only voter of a cluster cannot start from a copy of its data with `--restored`.
+ * `hasUnknownNodes` is true if the configuration file lists nodes that are not members in that copy.
+ * `replicas` are the read replicas that the copy lists.
  */
 export function cannotRestoreSoleVoterFinding(
   { host, own }: RestoredCopy,

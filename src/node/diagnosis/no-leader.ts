@@ -17,7 +17,7 @@ import {
 } from './steps.ts'
 
 /**
- * The facts that explain a missing quorum. `stopped` is true if this node is not running, as when
+ * The facts that explain a missing quorum. `isStopped` is true if this node is not running, as when
  * `trivet recover` examines its directory.
  */
 type QuorumFacts = Pick<DiagnosisFacts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & {

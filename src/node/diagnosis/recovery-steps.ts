@@ -76,7 +76,7 @@ function lastIndexOf({ report }: ReachableMember): number {
 
 /**
  * Returns the steps and the data loss of a recovery from `source`. Members without a report count as lost.
- * `stopped` is the id of a member that is already stopped.
+ * `stoppedMemberId` is the id of a member that is already stopped.
  */
 export function planRecoveryFrom(
   source: ReachableMember,

@@ -147,8 +147,8 @@ type MemberChange = {
   /** The running member to which the operator sends the `trivet member` command. */
   readonly endpointMember?: NodeFacts | undefined
   /**
-   * True if an earlier step has just started the member `endpoint`. The command then gets a long timeout,
-   * because that member may not be listening yet.
+   * True if an earlier step has just started the member `endpointMember`. The command then gets a long
+   * timeout, because that member may not be listening yet.
    */
   readonly isEndpointStarting?: boolean
   /** Replaces the usual opening words of the step's text. */
@@ -191,8 +191,8 @@ export function addOrReplaceMemberStep(host: HostEnvironment, node: NodeFacts, c
 }
 
 /**
- * Returns the steps that replace a member by a node with a new key. `endpoint` is a running member, to which
- * the operator sends the command.
+ * Returns the steps that replace a member by a node with a new key. `endpointMember` is a running member, to
+ * which the operator sends the command.
  */
 export function replaceMemberSteps(
   host: HostEnvironment,

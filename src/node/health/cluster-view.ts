@@ -33,8 +33,8 @@ const maxStatusAgeMs = 3000
 const keepLogForSilentMemberMs = 60_000
 
 /**
- * One comparison of the voters' clocks with the cluster time. At the cluster time `time`, the median of the
- * clocks was `aheadMs` milliseconds ahead.
+ * One comparison of the voters' clocks with the cluster time. At `clusterTime`, the median of the clocks was
+ * `medianClockAheadMs` milliseconds ahead.
  */
 type ClockComparison = { readonly clusterTime: number; readonly medianClockAheadMs: number }
 

@@ -67,7 +67,7 @@ export type Libp2pOptions = {
   /** The multiaddr to listen on. */
   readonly listen: string
   /**
-   * The hello, the first message on each stream, by which this node identifies itself to peers. `introduce`
+   * The hello, the first message on each stream, by which this node identifies itself to peers. `setHello`
    * replaces it.
    */
   readonly hello: Hello

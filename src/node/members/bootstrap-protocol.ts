@@ -86,8 +86,8 @@ export type BootstrapOptions = {
   readonly composeRecord: (ids: readonly string[], now: number, version: number) => BootstrapRecord
   readonly clock: Clock
   /**
-   * `storeRecord` writes the bootstrap record to the disk. `begin` writes to the disk that this node may take
-   * part in elections from now on.
+   * `storeRecord` writes the bootstrap record to the disk. `allowElections` writes to the disk that this node
+   * may take part in elections from now on.
    */
   readonly storeRecord: (bootstrapRecord: BootstrapRecord) => Promise<void>
   readonly allowElections: () => Promise<void>

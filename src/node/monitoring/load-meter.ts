@@ -21,7 +21,7 @@ const firstBucketMs = 0.05
 const bucketsPerDoubling = 4
 const bucketCount = 96
 
-/** The counts of one interval, between two calls of `rotate`. */
+/** The counts of one interval, between two calls of `startNextInterval`. */
 class LoadCounts {
   readonly startedAt: number
   endedAt = 0
@@ -50,7 +50,7 @@ export class LoadMeter {
     this.#clock = clock
   }
 
-  /** The rates and latencies of reads and writes, as of the last call of `rotate`. */
+  /** The rates and latencies of reads and writes, as of the last call of `startNextInterval`. */
   get loads(): Loads {
     return this.#loads
   }

@@ -37,7 +37,7 @@ const requestIdsPerProcess = 2 ** 20
  */
 const maxAbandonedRounds = 32
 
-/** A group of `count` reads that wait as one caller. */
+/** A group of `readCount` reads that wait as one caller. */
 class WaitingReads extends Waiter<void> {
   readonly readCount: number
 

@@ -38,7 +38,7 @@ type StateSupervisorOptions = NodeContext & {
   readonly onServableStateChange: (machine: StateMachine | undefined) => void
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
   readonly keysRead: () => number
-  /** How many bytes of the Raft log are kept for members that lag; see `compactUpTo`. */
+  /** How many bytes of the Raft log are kept for members that lag; see `lastCompactableIndex`. */
   readonly keptLogBytes?: number | undefined
 }
 

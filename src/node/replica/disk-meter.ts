@@ -23,8 +23,8 @@ export type DiskMeterOptions = {
 }
 
 /**
- * How long a write has at least waited for the disk, in milliseconds. `ms` is the whole wait. `msPerStandardWrite` is the
- * wait per `unitBytes`, which makes large and small writes comparable.
+ * How long a write has at least waited for the disk, in milliseconds. `ms` is the whole wait.
+ * `msPerStandardWrite` is the wait per `standardWriteBytes`, which makes large and small writes comparable.
  */
 export type DiskWait = { readonly ms: number; readonly msPerStandardWrite: number }
 

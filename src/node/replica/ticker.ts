@@ -27,7 +27,7 @@ export class Ticker {
   /** The planned length of the current sleep in ticks, and the time at which it began. */
   #plannedTicks = 0
   #sleepingSince = 0
-  /** How many ticks of the current sleep were already counted by `takeElapsed`. */
+  /** How many ticks of the current sleep were already counted by `takeElapsedTicks`. */
   #countedTicks = 0
 
   constructor(options: TickerOptions) {

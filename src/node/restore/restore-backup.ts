@@ -25,8 +25,8 @@ type RestoreDependencies = {
 }
 
 /**
- * `restoreStepTimeoutMs` is the timeout of one restore step with all its attempts. `retryPauseMs` is the pause
- * between attempts.
+ * `restoreStepTimeoutMs` is the timeout of one restore step with all its attempts. `retryPauseMs` is the
+ * pause between attempts.
  */
 const restoreStepTimeoutMs = 60_000
 const retryPauseMs = 100

@@ -59,8 +59,8 @@ export function encodeWriteSet(writeSet: WriteSetCommand | undefined): EncodedWr
 
 /**
  * The process of a node that has sent commands to this queue. `incarnation` is the number of the process's
- * start. `queuedNumbers` are the sequence numbers of its queued commands, and `acked` is the number up to
- * which it awaits no more results.
+ * start. `queuedNumbers` are the sequence numbers of its queued commands, and `answeredUpToNumber` is the
+ * number up to which it awaits no more results.
  */
 type CommandOrigin = {
   readonly peer: string

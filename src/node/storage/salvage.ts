@@ -44,9 +44,9 @@ export async function findSalvage(
 
 /**
  * Copies the readable rows of a corrupt LevelDB into a new directory, and checks that a node can open the
- * copy. Returns the directory's temporary name (`copy`), its final `name`, and this node's last known start
- * number. The recovery renames the directory only after its plan is durable, so that the node never serves
- * the incomplete copy in the old cluster.
+ * copy. Returns the directory's temporary name (`copyDirectoryName`), its final name (`finalDirectoryName`),
+ * and this node's last known start number. The recovery renames the directory only after its plan is durable,
+ * so that the node never serves the incomplete copy in the old cluster.
  */
 export async function copySalvage(
   { disk, directory, self, openLevel, clock }: SalvageOptions,

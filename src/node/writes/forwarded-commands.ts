@@ -53,9 +53,9 @@ export class ForwardedCommands {
 
   /**
    * Queues or refuses the commands that a node has forwarded. `leaderState` is undefined if this node does
-   * not lead. The leader refuses a command that is invalid, is above `maxVersion`, or does not fit into
-   * `freeBytes`. While `isFull`, it also refuses commands that enlarge the state. A command that is already
-   * in the log is ignored, because its sender will see it applied.
+   * not lead. The leader refuses a command that is invalid, is above `maxCommandVersion`, or does not fit
+   * into `freeQueueBytes`. While `areDisksFull`, it also refuses commands that enlarge the state. A command
+   * that is already in the log is ignored, because its sender will see it applied.
    */
   receive(
     from: MemberId,

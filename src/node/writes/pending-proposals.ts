@@ -283,9 +283,9 @@ export class PendingProposals {
 
   /**
    * Removes about `maxBytes` of commands from the queue, and returns them as the next message for the leader.
-   * Returns undefined if no command is ready. A command above `maxVersion` may not enter a log yet (rule 21).
-   * It is refused, or deferred if a log may already have it. `isLocal` is true if the caller appends the
-   * commands to this node's own log, in order.
+   * Returns undefined if no command is ready. A command above `maxCommandVersion` may not enter a log yet
+   * (rule 21). It is refused, or deferred if a log may already have it. `isLocal` is true if the caller
+   * appends the commands to this node's own log, in order.
    */
   take(
     maxBytes: number,

@@ -72,8 +72,8 @@ export type Plan = {
   readonly faultPhaseMs: number
   readonly betweenFaultsMs: number
   /**
-   * The option `settling` of `ClusterTimeOptions`, in milliseconds. It is either shorter or longer than a
-   * run.
+   * The option `clockSettlingMs` of `ClusterTimeOptions`, in milliseconds. It is either shorter or longer
+   * than a run.
    */
   readonly settling: number
   /**
