@@ -161,12 +161,12 @@ export class DiskMonitor implements PeerDisks {
   }
 
   #pendingWriteSymptom(writeKind: DiskWriteKind): SlowDiskSymptom {
-    const { ms, msPerStandardWrite } = this.#options.replica.diskMeter.runningWait(writeKind)
+    const { ms, unitMs: msPerStandardWrite } = this.#options.replica.diskMeter.runningWait(writeKind)
     return {
       writeKind,
       isStalled: true,
       ms,
-      msPerStandardWrite: ms >= hungWriteMs ? ms : msPerStandardWrite,
+      unitMs: ms >= hungWriteMs ? ms : msPerStandardWrite,
     }
   }
 
@@ -188,7 +188,10 @@ export class DiskMonitor implements PeerDisks {
    * log and to LevelDB. The peer must be much faster at the kind of write that is slow on this node, and not
    * much slower at the other kind.
    */
-  #hasFasterDisk(peer: MemberId, { writeKind, ms, msPerStandardWrite, isStalled }: SlowDiskSymptom): boolean {
+  #hasFasterDisk(
+    peer: MemberId,
+    { writeKind, ms, unitMs: msPerStandardWrite, isStalled }: SlowDiskSymptom,
+  ): boolean {
     const { replica, status } = this.#options
     const writeMs = status(peer)?.disk?.writeMs ?? {}
     const peerWriteMs = writeMs[writeKind]

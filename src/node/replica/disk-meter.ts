@@ -24,14 +24,14 @@ export type DiskMeterOptions = {
 
 /**
  * How long a write has at least waited for the disk, in milliseconds. `ms` is the whole wait.
- * `msPerStandardWrite` is the wait per `standardWriteBytes`, which makes large and small writes comparable.
+ * `unitMs` is the wait per `standardWriteBytes`, which makes large and small writes comparable.
  */
-export type DiskWait = { readonly ms: number; readonly msPerStandardWrite: number }
+export type DiskWait = { readonly ms: number; readonly unitMs: number }
 
 /** The mean duration of the writes that finished between two calls of `sample`. */
 type WriteDurationSample = DiskWait & { readonly realTimeMs: number; readonly at: number }
 
-const noWait: DiskWait = { ms: 0, msPerStandardWrite: 0 }
+const noWait: DiskWait = { ms: 0, unitMs: 0 }
 
 /**
  * When a disk counts as consistently slow. The timer keeps the last `kept` samples of the write duration. The
@@ -58,7 +58,7 @@ class WriteTimer {
   #runningWrite:
     | { readonly at: number; readonly countedTickTimeMs: number; readonly sizeInStandardWrites: number }
     | undefined
-  #sampleSums = { count: 0, ms: 0, msPerStandardWrite: 0, realTimeMs: 0 }
+  #sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
   #samples: readonly WriteDurationSample[] = []
   #lastWriteRealTimeMs: number | undefined
 
@@ -77,7 +77,7 @@ class WriteTimer {
 
   end(): void {
     if (this.#runningWrite === undefined) return
-    const { ms, msPerStandardWrite } = this.runningWait
+    const { ms, unitMs: msPerStandardWrite } = this.runningWait
     this.#lastWriteRealTimeMs = Math.min(
       maxReportedMs,
       this.#options.clock.monotonic() - this.#runningWrite.at,
@@ -85,21 +85,21 @@ class WriteTimer {
     this.#runningWrite = undefined
     this.#sampleSums.count += 1
     this.#sampleSums.ms += ms
-    this.#sampleSums.msPerStandardWrite += msPerStandardWrite
+    this.#sampleSums.unitMs += msPerStandardWrite
     this.#sampleSums.realTimeMs += this.#lastWriteRealTimeMs
   }
 
   sample(): void {
-    const { count, ms, msPerStandardWrite, realTimeMs } = this.#sampleSums
+    const { count, ms, unitMs: msPerStandardWrite, realTimeMs } = this.#sampleSums
     if (count === 0) return
     const meanSample = {
       ms: ms / count,
-      msPerStandardWrite: msPerStandardWrite / count,
+      unitMs: msPerStandardWrite / count,
       realTimeMs: realTimeMs / count,
       at: this.#options.clock.monotonic(),
     }
     this.#samples = [...this.#samples, meanSample].slice(-samplesForSustainedSlowness.kept)
-    this.#sampleSums = { count: 0, ms: 0, msPerStandardWrite: 0, realTimeMs: 0 }
+    this.#sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
   }
 
   get runningWait(): DiskWait {
@@ -111,7 +111,7 @@ class WriteTimer {
       this.#options.clock.monotonic() - at,
       this.#options.countedTickTimeMs() - countedTickTimeMs,
     )
-    return { ms, msPerStandardWrite: ms / sizeInStandardWrites }
+    return { ms, unitMs: ms / sizeInStandardWrites }
   }
 
   get sustainedWait(): DiskWait {
@@ -122,7 +122,7 @@ class WriteTimer {
       const longestFirst = this.#samples.map((sample) => sample[field]).sort((a, b) => b - a)
       return Math.min(newestSample[field], longestFirst[samplesForSustainedSlowness.needed - 1] ?? 0)
     }
-    return { ms: sustainedMsOf('ms'), msPerStandardWrite: sustainedMsOf('msPerStandardWrite') }
+    return { ms: sustainedMsOf('ms'), unitMs: sustainedMsOf('unitMs') }
   }
 
   /**
@@ -197,7 +197,7 @@ export class DiskMeter {
     // Unlike a write to the log, a write to the state is not scaled by its size. Leaders and followers write
     // equally large batches to their state, so their durations are already comparable.
     const ms = Math.max(this.#levelDbTimer.runningWait.ms, this.#batchTimer.runningWait.ms)
-    return { ms, msPerStandardWrite: ms }
+    return { ms, unitMs: ms }
   }
 
   /** The duration that writes have consistently taken for three seconds or more. */

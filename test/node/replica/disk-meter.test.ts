@@ -26,7 +26,7 @@ describe('the meter that detects a slow disk', () => {
   it("scales a large write's duration by its size to judge the disk's speed, but reports the unscaled duration to peers", () => {
     const { meter, save } = metered()
     save({ times: 8, ms: 320, bytes: 32_000 })
-    expect(meter.sustainedWait('log')).toEqual({ ms: 320, msPerStandardWrite: 10 })
+    expect(meter.sustainedWait('log')).toEqual({ ms: 320, unitMs: 10 })
     expect(meter.reportedMs('log')).toBe(320)
   })
 
