@@ -501,7 +501,7 @@ describe('the bootstrap of a cluster', () => {
       configuration: bootstrapRecord.configuration,
       incarnation: 0,
     }
-    const asked = { ...options, membership: () => membership }
+    const asked = { ...options, membershipForJoin: () => membership }
     expect(await handleBootstrapRequest(asked, { type: 'whoAreYou' }, 'n9')).not.toHaveProperty('membership')
     expect(await handleBootstrapRequest(asked, { type: 'whoAreYou' }, 'n1')).toHaveProperty('membership')
   })

@@ -11,7 +11,7 @@ it('a repair stops only after its running step has ended, because the node then 
   const events: string[] = []
   const repair = new StateRepair({
     replica: { loseState: () => undefined, status: {} },
-    onClosed: () => undefined,
+    onStateClosed: () => undefined,
     pauseSnapshots: () => snapshotsPaused.promise,
     resumeSnapshots: () => events.push('step ended'),
   } as unknown as Options)
