@@ -109,7 +109,7 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
         const entry = await cache.read(await this.#storeKey(key, context.kind))
         if (entry === undefined) return this.#readPrerendered(key, context)
         const tags = [...tagsOf(entry.value), ...(context.tags ?? []), ...(context.softTags ?? [])]
-        return withFreshness(entry, cache.tags.freshnessOf(tags, entry.since), this.#build)
+        return withFreshness(entry, cache.tagInvalidations.freshnessOf(tags, entry.since), this.#build)
       })
     }
 
@@ -126,7 +126,7 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
         }
         this.#readTimeByKey.delete(key)
         await cache.write(await this.#storeKey(key, value?.kind), entry, {
-          expire: cacheControl?.expire,
+          expireSeconds: cacheControl?.expire,
           usesCachedEntries: value?.headers?.[tagsHeader] !== undefined,
         })
       })
@@ -186,7 +186,7 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
       await cache.write(
         await storeKey(key),
         { ...entry, since, bytes },
-        { expire: entry.expire, usesCachedEntries: true },
+        { expireSeconds: entry.expire, usesCachedEntries: true },
       )
   }
 
@@ -197,7 +197,7 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
         const storedEntry = await cache.read(await storeKey(key))
         if (storedEntry === undefined) return undefined
         const { bytes, since, ...entry } = storedEntry
-        const freshness = cache.tags.freshnessOf([...entry.tags, ...softTags], since)
+        const freshness = cache.tagInvalidations.freshnessOf([...entry.tags, ...softTags], since)
         if (freshness === 'expired') return undefined
         // With a negative `revalidate`, Next.js serves the entry and computes a new one.
         return {
@@ -214,26 +214,26 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
         if (pendingWrites.get(key) === pendingWrite) pendingWrites.delete(key)
       }),
     refreshTags: () => runOutsideRender(() => cache.syncTags()),
-    getExpiration: async (tags) => runOutsideRender(() => cache.tags.expirationTimeOf(tags)),
+    getExpiration: async (tags) => runOutsideRender(() => cache.tagInvalidations.expirationTimeOf(tags)),
     updateTags: (tags, durations) => runOutsideRender(() => cache.revalidate(tags, durations)),
   }
 }
 
 function prerenderedFreshness(
   { value, lastModified }: PageEntry,
-  { tags, ttl }: Pick<SharedCache<WithStartTime>, 'tags' | 'ttl'>,
+  { tagInvalidations, entryTtlMs }: Pick<SharedCache<WithStartTime>, 'tagInvalidations' | 'entryTtlMs'>,
 ): Freshness {
   const tagNames = tagsOf(value)
-  if (tags.freshnessOf(tagNames, lastModified) === 'expired') return 'expired'
+  if (tagInvalidations.freshnessOf(tagNames, lastModified) === 'expired') return 'expired'
   const hasDataTags = tagNames.some((name) => !name.startsWith(pathTagPrefix))
   // Revalidations are remembered only for `ttl`. A prerendered page that is older than that may have had a
   // revalidation that is forgotten, so the page cannot count as fresh.
-  if (lastModified + ttl < Date.now()) return hasDataTags ? 'expired' : 'stale'
-  if (hasDataTags && !tags.wasLoaded) return 'stale'
+  if (lastModified + entryTtlMs < Date.now()) return hasDataTags ? 'expired' : 'stale'
+  if (hasDataTags && !tagInvalidations.wasLoaded) return 'stale'
   // Any revalidation of its tags makes a prerendered page stale, even a revalidation before `lastModified`.
   // The page may be older than `lastModified`, which can be the time when its files were copied to this
   // server.
-  return tags.freshnessOf(tagNames, 0) === 'fresh' ? 'fresh' : 'stale'
+  return tagInvalidations.freshnessOf(tagNames, 0) === 'fresh' ? 'fresh' : 'stale'
 }
 
 /**
@@ -245,7 +245,7 @@ function withFreshness(entry: PageEntry, freshness: Freshness, build: BuildOutpu
   // A stale fetch gets the lowest possible `lastModified`, so that Next.js fetches it again. The time 0
   // (1970) would not be old enough, because Next.js considers a fetch with `force-cache` fresh for 136 years.
   if (entry.value?.kind === 'FETCH') return { ...entry, lastModified: Number.MIN_SAFE_INTEGER }
-  if (!build.readsCacheControl) return null
+  if (!build.nextUsesEntryCacheControl) return null
   // A stale page is returned as two seconds old or older, with a revalidation time of one second.
   // `lastModified` must not be 0, because Next.js reads 0 as the current time.
   const lastModified = Math.min(entry.lastModified || 1, performance.timeOrigin + performance.now() - 2000)

@@ -64,8 +64,13 @@ export class RateLimiterTrivet extends StoreAbstract {
     return (await this.#store.delete(key)).deleted
   }
 
-  _getRateLimiterRes(_key: string, changed: number, { points, expires }: PointCount): RateLimiterRes {
+  _getRateLimiterRes(_key: string, consumedPoints: number, { points, expires }: PointCount): RateLimiterRes {
     const msBeforeNext = expires === undefined ? -1 : Math.max(expires.getTime() - Date.now(), 0)
-    return new RateLimiterRes(Math.max(this.points - points, 0), msBeforeNext, points, points === changed)
+    return new RateLimiterRes(
+      Math.max(this.points - points, 0),
+      msBeforeNext,
+      points,
+      points === consumedPoints,
+    )
   }
 }

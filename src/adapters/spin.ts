@@ -60,7 +60,7 @@ export function keyValue(
     'spin:key-value/key-value': { Store: StreamingStore },
     'wasi:keyvalue/store': { Bucket, open: async (name: string) => new Bucket(await openStore(name)) },
     'wasi:keyvalue/batch': { getMany, setMany, deleteMany },
-    'wasi:keyvalue/atomics': { Cas: Swap, increment, swap },
+    'wasi:keyvalue/atomics': { Cas: CasResource, increment, swap },
   }
 }
 
@@ -69,7 +69,7 @@ type StoreError =
 
 type SwapError =
   | { readonly tag: 'store-error'; readonly val: StoreError }
-  | { readonly tag: 'cas-failed'; readonly val: Swap }
+  | { readonly tag: 'cas-failed'; readonly val: CasResource }
 
 /** The result of a streamed listing of keys, which is known when the stream ends. */
 type ListingResult = { readonly tag: 'ok' } | { readonly tag: 'err'; readonly val: StoreError }
@@ -165,15 +165,15 @@ function increment({ store }: Bucket, key: string, delta: bigint): Promise<bigin
 }
 
 /** The compare-and-swap resource `cas` of `wasi:keyvalue/atomics`. */
-class Swap {
+class CasResource {
   readonly cas: Cas
 
   constructor(cas: Cas) {
     this.cas = cas
   }
 
-  static async new({ store }: Bucket, key: string): Promise<Swap> {
-    return new Swap(store.cas(key))
+  static async new({ store }: Bucket, key: string): Promise<CasResource> {
+    return new CasResource(store.cas(key))
   }
 
   async current(): Promise<Uint8Array | undefined> {
@@ -181,11 +181,11 @@ class Swap {
   }
 }
 
-async function swap({ cas }: Swap, value: Uint8Array): Promise<void> {
+async function swap({ cas }: CasResource, value: Uint8Array): Promise<void> {
   const retryCas = await trySwap(cas, value).catch((error: unknown) => {
     throw new InterfaceError({ tag: 'store-error', val: toStoreError(error) }, error)
   })
-  if (retryCas !== undefined) throw new InterfaceError({ tag: 'cas-failed', val: new Swap(retryCas) })
+  if (retryCas !== undefined) throw new InterfaceError({ tag: 'cas-failed', val: new CasResource(retryCas) })
 }
 
 /**

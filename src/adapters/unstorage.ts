@@ -42,10 +42,10 @@ type TrivetDriver = {
   getItems(items: readonly { readonly key: string }[]): Promise<{ key: string; value: string | null }[]>
   setItem(key: string, value: string, itemOptions?: ItemOptions): Promise<void>
   setItemRaw(key: string, value: Value, itemOptions?: ItemOptions): Promise<void>
-  setItems(items: readonly Item<string>[], common?: ItemOptions): Promise<void>
+  setItems(items: readonly Item<string>[], commonOptions?: ItemOptions): Promise<void>
   removeItem(key: string): Promise<void>
-  getKeys(within?: string): Promise<string[]>
-  clear(within?: string): Promise<void>
+  getKeys(keyBase?: string): Promise<string[]>
+  clear(keyBase?: string): Promise<void>
   watch(callback: (event: 'update' | 'remove', key: string) => unknown): () => void
   /** Closes the store handle. The client stays open. */
   dispose: () => Promise<void>
@@ -91,25 +91,25 @@ export function trivetDriver(options: TrivetDriverOptions): TrivetDriver {
     async setItemRaw(key: string, value: Value, itemOptions?: ItemOptions) {
       await store.set(keyPrefix + key, value, expiryOptions(itemOptions))
     },
-    async setItems(items: readonly Item<string>[], common?: ItemOptions) {
+    async setItems(items: readonly Item<string>[], commonOptions?: ItemOptions) {
       const entries = items.map(({ key, value, options: itemOptions }) => ({
         key: keyPrefix + key,
         value,
-        ...expiryOptions({ ...common, ...itemOptions }),
+        ...expiryOptions({ ...commonOptions, ...itemOptions }),
       }))
       await store.setMany(entries, { atomic: false })
     },
     async removeItem(key: string) {
       await store.delete(keyPrefix + key)
     },
-    async getKeys(within = '') {
+    async getKeys(keyBase = '') {
       const keys: string[] = []
-      for await (const key of store.getKeys({ prefix: keyPrefix + within }))
+      for await (const key of store.getKeys({ prefix: keyPrefix + keyBase }))
         keys.push(key.slice(keyPrefix.length))
       return keys
     },
-    async clear(within = '') {
-      const prefix = keyPrefix + within
+    async clear(keyBase = '') {
+      const prefix = keyPrefix + keyBase
       await store.deleteRange(prefix === '' ? { all: true } : { prefix }, { atomic: false })
     },
     watch(callback: (event: 'update' | 'remove', key: string) => unknown) {

@@ -29,7 +29,7 @@ import type { AnyRequest } from './http/fast-request.ts'
  * The grant that a token needs in the store of the request's path. `scope` says what the grant must cover:
  * the key in the path, all keys with the query's `prefix`, or any part of the store.
  */
-type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly scope: 'key' | 'range' | 'store' }
+type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly mustCover: 'key' | 'range' | 'store' }
 
 /** Says how the gate checks the requests of a route. The server does not start if a route has no rule. */
 export type GateRule = {
@@ -42,7 +42,7 @@ export type GateRule = {
    * Whether the request is authorized as a read, as a write, or only from this node's local state. A `read`
    * becomes a stale read if the query has `consistency=stale`.
    */
-  readonly mode: Exclude<AuthorizationMode, 'stale'>
+  readonly authorizationMode: Exclude<AuthorizationMode, 'stale'>
   /** The conditional headers that the route supports. */
   readonly conditionalHeaders?: readonly ConditionalHeader[]
   /** The query parameters that may be given more than once. */
@@ -51,11 +51,14 @@ export type GateRule = {
   readonly supportsIdempotencyHeaders?: boolean
 }
 
-export const storeReadRule: GateRule = { requiredAccess: { access: 'read', scope: 'store' }, mode: 'read' }
-export const dataReadRule: GateRule = { requiredAccess: 'data', mode: 'read' }
+export const storeReadRule: GateRule = {
+  requiredAccess: { access: 'read', mustCover: 'store' },
+  authorizationMode: 'read',
+}
+export const dataReadRule: GateRule = { requiredAccess: 'data', authorizationMode: 'read' }
 export const dataWriteRule: GateRule = {
   requiredAccess: 'data',
-  mode: 'write',
+  authorizationMode: 'write',
   supportsIdempotencyHeaders: true,
 }
 
@@ -74,7 +77,7 @@ export type GateRequest = {
   readonly store: string
   readonly message: AnyRequest
   /** The trace context of the request's span. */
-  readonly trace: string | undefined
+  readonly traceparent: string | undefined
 }
 
 type ReadPositionQuery = { readonly minRevision?: number; readonly at?: string }
@@ -88,7 +91,7 @@ declare module 'fastify' {
 export class Gate {
   readonly #auth: Authorizer
   readonly #connections: Connections
-  readonly #openToLoopback: boolean
+  readonly #areMetricsOpenToLoopback: boolean
 
   constructor(options: {
     readonly service: Service
@@ -98,7 +101,7 @@ export class Gate {
   }) {
     this.#auth = options.service.auth
     this.#connections = options.connections
-    this.#openToLoopback = options.openToLoopback
+    this.#areMetricsOpenToLoopback = options.openToLoopback
   }
 
   /** Returns the Fastify hook that checks the requests of a route by its rule. */
@@ -111,12 +114,12 @@ export class Gate {
         checkQueryAndHeaders(gateRequestOf(request), rule)
         return
       }
-      request.direct.beginSpan()
+      request.directResponse.beginSpan()
       const gateRequest = gateRequestOf(request)
       // A path that ends in `/stores/` names no store, so it gets a 404. The router still matches that path,
       // with an empty store name.
       if (typeof rule.requiredAccess === 'object' && gateRequest.store === '') throw routeNotFoundError()
-      request.direct.permit = await this.authorize(gateRequest, rule)
+      request.directResponse.permit = await this.authorize(gateRequest, rule)
     }
   }
 
@@ -159,21 +162,26 @@ export class Gate {
    * (400).
    */
   async authorize(request: GateRequest, rule: GateRule): Promise<Permit> {
-    const { requiredAccess, mode } = rule
+    const { requiredAccess, authorizationMode } = rule
     assert(requiredAccess !== 'nothing', 'an open route has no permit')
     const tokenHash = this.#auth.hashOfSecret(bearerTokenOf(request.headers))
     const timeoutMsOrError = parseTimeoutHeader(request)
     const keyOrError =
-      typeof requiredAccess === 'object' && requiredAccess.scope === 'key' ? keyInPath(request) : undefined
+      typeof requiredAccess === 'object' && requiredAccess.mustCover === 'key'
+        ? keyInPath(request)
+        : undefined
     const key = keyOrError instanceof TrivetError ? undefined : keyOrError
-    const stalenessOrError = mode === 'read' ? parseStaleness(request.query) : undefined
+    const stalenessOrError = authorizationMode === 'read' ? parseStaleness(request.query) : undefined
     const permit = await this.#auth.authorize({
       tokenHash,
       deadline:
         performance.now() + (timeoutMsOrError instanceof TrivetError ? timeouts.default : timeoutMsOrError),
       signal: this.#connections.disconnectSignal(request.message),
-      trace: request.trace,
-      mode: mode === 'read' && request.query['consistency'] === 'stale' ? 'stale' : mode,
+      trace: request.traceparent,
+      mode:
+        authorizationMode === 'read' && request.query['consistency'] === 'stale'
+          ? 'stale'
+          : authorizationMode,
       staleness: stalenessOrError instanceof TrivetError ? undefined : stalenessOrError,
       role: typeof requiredAccess === 'object' ? undefined : requiredAccess,
       target: typeof requiredAccess === 'object' ? targetOf(request, requiredAccess, key) : undefined,
@@ -194,14 +202,14 @@ export class Gate {
    * name this machine.
    */
   #isTrustedLocalClient({ socket, headers }: FastifyRequest): boolean {
-    if (!this.#openToLoopback || headers.authorization !== undefined) return false
+    if (!this.#areMetricsOpenToLoopback || headers.authorization !== undefined) return false
     if (headers['forwarded'] !== undefined || headers['x-forwarded-for'] !== undefined) return false
     return isLoopbackAddress(socket.remoteAddress ?? '') && isLoopbackHost(headers.host ?? '')
   }
 }
 
 /** Returns the permit of a request. Only the handlers of routes that need a token may call this. */
-export function permitOf({ direct: { permit } }: FastifyRequest): Permit {
+export function permitOf({ directResponse: { permit } }: FastifyRequest): Permit {
   assert(permit !== undefined, 'an open route has no permit')
   return permit
 }
@@ -245,7 +253,7 @@ function keyInPath({ method, target }: GateRequest): Uint8Array | TrivetError {
 }
 
 function gateRequestOf(request: FastifyRequest): GateRequest {
-  const { method, originalUrl: target, headers, raw: message, direct } = request
+  const { method, originalUrl: target, headers, raw: message, directResponse } = request
   const { store = '' } = request.params as { readonly store?: string }
   return {
     method,
@@ -254,7 +262,7 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
     query: request.query as GateRequest['query'],
     store,
     message,
-    trace: direct.span?.traceparent,
+    traceparent: directResponse.span?.traceparent,
   }
 }
 
@@ -264,10 +272,10 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
  */
 function targetOf(
   { store, query }: GateRequest,
-  { access, scope }: RequiredGrant,
+  { access, mustCover }: RequiredGrant,
   key: Uint8Array | undefined,
 ): Call['target'] {
-  return { store, access, within: scope === 'range' ? Buffer.from(query['prefix'] ?? '') : key }
+  return { store, access, within: mustCover === 'range' ? Buffer.from(query['prefix'] ?? '') : key }
 }
 
 /** Throws for a malformed query, and for headers that the route does not support. */

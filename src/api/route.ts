@@ -22,7 +22,7 @@ import type { OpenApiOverrides } from './schemas/openapi.ts'
 declare module 'fastify' {
   interface FastifyContextConfig {
     /** If true, the handler reads the body itself, after every check that does not need the body. */
-    readsBody?: boolean
+    handlerReadsBody?: boolean
   }
 }
 
@@ -52,7 +52,7 @@ export type RouteCall<Params = unknown, Query = unknown, Body = unknown> = Route
    * Returns the caller of a write: the request's permit, and the id from the idempotency headers by which a
    * retry is recognized. Throws for a malformed header.
    */
-  readonly changeCaller: () => CommandCaller
+  readonly getWriteCaller: () => CommandCaller
   /** Opens an empty memory reservation for the response, which is released when the response is sent. */
   readonly openReservation: () => Reservation
 }
@@ -85,17 +85,17 @@ type Route<Params, Query, Body, Result> = Pick<
   readonly query?: Schema<Query>
   readonly body?: Schema<Body>
   /** The longest JSON body, in bytes. Default: 64 KiB. */
-  readonly bodyLimit?: number
-  readonly readsBody?: true
+  readonly maxBodyBytes?: number
+  readonly handlerReadsBody?: true
   /**
    * If true, the handler calls the gate, checks the query and reads the body itself. Such a handler also
    * serves the fast path, where Fastify's hooks do not run.
    */
-  readonly validatesItself?: true
+  readonly handlerChecksRequestItself?: true
   /** The HTTP status of a successful response. Default: 200. */
-  readonly status?: 201 | 202
+  readonly successStatus?: 201 | 202
   /** The schema by which the result is serialized. Fields that the schema does not name are left out. */
-  readonly result?: Schema<Result>
+  readonly resultSchema?: Schema<Result>
   /** Overrides the parts of the OpenAPI document that would follow from the rule and the schemas. */
   readonly openApi?: OpenApiOverrides
   /**
@@ -116,24 +116,36 @@ export type AddRoute = (app: FastifyInstance, context: RouteContext) => void
 export function route<Params, Query, Body, Result>(
   declaration: Route<Params, Query, Body, Result>,
 ): AddRoute {
-  const { method, url, rule, bodyLimit = 64 * 1024, validatesItself = false, status = 200 } = declaration
-  const { readsBody = validatesItself, preValidation = [], preHandler = [], handler } = declaration
+  const {
+    method,
+    url,
+    rule,
+    maxBodyBytes = 64 * 1024,
+    handlerChecksRequestItself = false,
+    successStatus = 200,
+  } = declaration
+  const {
+    handlerReadsBody = handlerChecksRequestItself,
+    preValidation = [],
+    preHandler = [],
+    handler,
+  } = declaration
   return (app, context) => {
     app.route({
       method,
       url,
-      bodyLimit,
+      bodyLimit: maxBodyBytes,
       schema: schemaOf(declaration),
-      config: { rule, readsBody },
-      attachValidation: validatesItself,
-      onRequest: validatesItself ? [] : context.gate.createHook(rule),
+      config: { rule, handlerReadsBody },
+      attachValidation: handlerChecksRequestItself,
+      onRequest: handlerChecksRequestItself ? [] : context.gate.createHook(rule),
       preValidation,
       preHandler,
       handler: async (_request, reply) => {
         const result = await handler(
           (await createRouteCall(context, reply)) as RouteCall<Params, Query, Body>,
         )
-        if (result !== undefined) reply.code(status).send(result)
+        if (result !== undefined) reply.code(successStatus).send(result)
       },
     })
   }
@@ -141,7 +153,7 @@ export function route<Params, Query, Body, Result>(
 
 async function createRouteCall(context: RouteContext, reply: FastifyReply): Promise<RouteCall> {
   const { request } = reply
-  const { params, query, body, headers, direct: response } = request
+  const { params, query, body, headers, directResponse: response } = request
   const permit = response.permit && (await context.gate.applyReadPosition(response.permit, query as object))
   const call: RouteCall = {
     ...context,
@@ -155,17 +167,26 @@ async function createRouteCall(context: RouteContext, reply: FastifyReply): Prom
       assert(permit !== undefined, 'an open route has no permit')
       return permit
     },
-    changeCaller: () => ({ permit: call.permit, idempotency: parseIdempotency(headers) }),
+    getWriteCaller: () => ({ permit: call.permit, idempotency: parseIdempotency(headers) }),
     openReservation: () => reservationFor(context.service.budget.answers, response, call.permit),
   }
   return call
 }
 
 function schemaOf(declaration: Omit<Route<unknown, unknown, unknown, unknown>, 'handler'>): object {
-  const { rule, operationId, summary, query = NoQuery, body, status = 200, result, openApi } = declaration
-  const { requiredAccess, mode, conditionalHeaders = [], supportsIdempotencyHeaders } = rule
+  const {
+    rule,
+    operationId,
+    summary,
+    query = NoQuery,
+    body,
+    successStatus = 200,
+    resultSchema,
+    openApi,
+  } = declaration
+  const { requiredAccess, authorizationMode, conditionalHeaders = [], supportsIdempotencyHeaders } = rule
   const { params = typeof requiredAccess === 'object' ? StoreParams : undefined } = declaration
-  const timeoutHeaders = mode === 'local' ? [] : (['trivet-timeout'] as const)
+  const timeoutHeaders = authorizationMode === 'local' ? [] : (['trivet-timeout'] as const)
   const headers = [
     ...conditionalHeaders,
     ...(supportsIdempotencyHeaders ? idempotencyHeaders : []),
@@ -176,7 +197,7 @@ function schemaOf(declaration: Omit<Route<unknown, unknown, unknown, unknown>, '
     ...(params && { params }),
     querystring: query,
     ...(body && { body }),
-    response: result === undefined ? {} : { [status]: result },
-    notes: { headers, ...openApi },
+    response: resultSchema === undefined ? {} : { [successStatus]: resultSchema },
+    openApiOverrides: { headers, ...openApi },
   }
 }

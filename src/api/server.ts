@@ -26,7 +26,7 @@ import { type AllowedOrigins, addPreflightHook } from './http/cors.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 import { KeyStreams, type KeyStreamTimeLimits } from './http/key-streams.ts'
-import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
+import { type ClientTimeouts, createListener, type Listener, maxHeaderBytes } from './http/listener.ts'
 import { RequestLog } from './http/request-log.ts'
 import { ResponseContext } from './http/response-context.ts'
 import { addResponseHooks, createDirectResponse, hijackResponse } from './http/routed-response.ts'
@@ -68,15 +68,15 @@ export type ApiOptions = {
   readonly trustProxy?: boolean | undefined
   readonly logger: Logger
   /** The timeouts for clients. The defaults suit slow uploads over bad connections. */
-  readonly times?: Partial<ListenerTimes> | undefined
+  readonly clientTimeouts?: Partial<ClientTimeouts> | undefined
   /** How long `close` waits for unfinished responses, in milliseconds; 10 s by default. */
-  readonly closeTimeout?: number | undefined
+  readonly closeTimeoutMs?: number | undefined
   /** The origins whose pages may call this server from a browser; none by default. */
   readonly origins?: AllowedOrigins | undefined
   /** Whether clients on this machine get `/metrics` without a token. Default: false. */
   readonly openToLoopback?: boolean | undefined
   /** The time limits of streamed listings. Only tests change the defaults. */
-  readonly keyStreams?: KeyStreamTimeLimits | undefined
+  readonly keyStreamTimeLimits?: KeyStreamTimeLimits | undefined
   /** Gathers the counters of all servers of the node. A server on a client thread needs this function. */
   readonly gatherMetrics?: (() => Promise<ProcessMetrics>) | undefined
   /**
@@ -88,12 +88,12 @@ export type ApiOptions = {
 
 export type ApiAddress = { readonly host: string; readonly port: number; readonly url: string }
 
-const defaultTimes: ListenerTimes = {
-  headers: 15_000,
-  token: 15_000,
-  request: 120_000,
-  idle: 72_000,
-  stall: 120_000,
+const defaultClientTimeouts: ClientTimeouts = {
+  headersMs: 15_000,
+  authenticationMs: 15_000,
+  requestBodyMs: 120_000,
+  idleBetweenRequestsMs: 72_000,
+  stalledRequestMs: 120_000,
 }
 const defaultCloseTimeoutMs = 10_000
 
@@ -138,22 +138,22 @@ export class Api {
   readonly #responseContext: ResponseContext
   readonly #listener: Listener
   readonly #watchStreams = new WatchStreams()
-  #certificateExpiry: number | undefined
+  #certificateExpiryEpochSeconds: number | undefined
 
   constructor(options: ApiOptions, tls: TlsPair | undefined) {
     this.#options = options
     const { service, logger, origins = [] } = options
     const { budget, status } = service
-    const bodies = new BodyReader(budget.bodies)
-    this.#certificateExpiry = tls && certificateExpiryOf(tls)
+    const bodyReader = new BodyReader(budget.bodies)
+    this.#certificateExpiryEpochSeconds = tls && certificateExpiryOf(tls)
     const getServerStats = () => ({
-      connections: this.connections,
-      certificateExpiry: this.#certificateExpiry,
+      connectionCount: this.connectionCount,
+      certificateExpiryEpochSeconds: this.#certificateExpiryEpochSeconds,
       queues: budget.queueLevels,
     })
     const metrics = new Metrics(service, getServerStats, options.gatherMetrics)
-    const log = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
-    const responseContext = new ResponseContext({ status, log, origins, metrics })
+    const requestLog = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
+    const responseContext = new ResponseContext({ status, log: requestLog, origins, metrics })
     const tryHandle = (message: AnyRequest, response: AnyResponse) =>
       keyHandler.tryHandle(message, response) || batchHandler.tryHandle(message, response)
     let listener: Listener | undefined
@@ -169,7 +169,7 @@ export class Api {
           },
           tryHandleFastRequest: tryHandle,
           tls,
-          times: { ...defaultTimes, ...options.times },
+          clientTimeouts: { ...defaultClientTimeouts, ...options.clientTimeouts },
         })
         return listener.server
       },
@@ -197,7 +197,7 @@ export class Api {
     const handlerDependencies = {
       service,
       gate,
-      bodies,
+      bodyReader,
       responseContext,
       logger,
       watchStreams: this.#watchStreams,
@@ -209,7 +209,7 @@ export class Api {
       connections,
       settings: mattermostSettings,
     })
-    const keyStreams = new KeyStreams(handlerDependencies, options.keyStreams)
+    const keyStreams = new KeyStreams(handlerDependencies, options.keyStreamTimeLimits)
     addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, keyStreams }, origins)
   }
 
@@ -255,12 +255,12 @@ export class Api {
   }
 
   /** The counters in which this thread's Redis server records its commands, so that `/metrics` shows them. */
-  get redisMetrics(): Metrics['redis'] {
-    return this.#responseContext.metrics.redis
+  get redisMetrics(): Metrics['redisRecorder'] {
+    return this.#responseContext.metrics.redisRecorder
   }
 
   /** The number of connected clients. */
-  get connections(): number {
+  get connectionCount(): number {
     return this.#listener.connections.size
   }
 
@@ -274,7 +274,7 @@ export class Api {
   }
 
   /**
-   * Stops listening, waits up to `closeTimeout` for unfinished responses, and then closes the remaining
+   * Stops listening, waits up to `closeTimeoutMs` for unfinished responses, and then closes the remaining
    * connections.
    */
   async close(): Promise<void> {
@@ -282,7 +282,7 @@ export class Api {
     const { connections } = this.#listener
     const timer = setTimeout(
       () => connections.destroyAll(),
-      this.#options.closeTimeout ?? defaultCloseTimeoutMs,
+      this.#options.closeTimeoutMs ?? defaultCloseTimeoutMs,
     )
     try {
       const appClosed = this.#app.close()
@@ -308,7 +308,7 @@ export class Api {
     if (tls === undefined || !(server instanceof https.Server)) throw new Error('The API serves no TLS')
     const tlsPair = await readTls(tls)
     server.setSecureContext({ ...tlsPair, minVersion: 'TLSv1.2' })
-    this.#certificateExpiry = certificateExpiryOf(tlsPair)
+    this.#certificateExpiryEpochSeconds = certificateExpiryOf(tlsPair)
   }
 }
 
@@ -336,7 +336,7 @@ function addRoutes(app: FastifyInstance, context: RouteContext, origins: Allowed
  * Sets up what all routes need: validation, body parsing, headers, errors, and the responses to requests that
  * match no route.
  */
-function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteContext): void {
+function configureApp(app: FastifyInstance, { responseContext, bodyReader }: RouteContext): void {
   app.setValidatorCompiler(compileValidator)
   app.setSerializerCompiler(compileSerializer)
   addResponseHooks(app, responseContext)
@@ -366,8 +366,9 @@ function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteCo
   app.addContentTypeParser('*', (request, _payload, done) => {
     // An empty body is accepted with any Content-Type, because `curl -d ''` sends an empty body with the type
     // of a form.
-    const shouldSkipParsing = request.routeOptions.config.readsBody === true || isWithoutBody(request.raw)
-    if (request.is404 || request.direct.permit === undefined || shouldSkipParsing) {
+    const shouldSkipParsing =
+      request.routeOptions.config.handlerReadsBody === true || isWithoutBody(request.raw)
+    if (request.is404 || request.directResponse.permit === undefined || shouldSkipParsing) {
       done(null)
       return
     }
@@ -380,18 +381,18 @@ function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteCo
       )
       return
     }
-    readJson(bodies, request).then(
+    readJson(bodyReader, request).then(
       (body) => done(null, body),
       (error: Error) => done(error),
     )
   })
 }
 
-async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<unknown> {
-  const body = await bodies.read(request.direct, permitOf(request), {
-    code: 'request-too-large',
-    bytes: request.routeOptions.bodyLimit,
-    weight: 8,
+async function readJson(bodyReader: BodyReader, request: FastifyRequest): Promise<unknown> {
+  const body = await bodyReader.read(request.directResponse, permitOf(request), {
+    errorCode: 'request-too-large',
+    maxBytes: request.routeOptions.bodyLimit,
+    memoryPerBodyByte: 8,
   })
   if (body.length === 0) return undefined
   try {

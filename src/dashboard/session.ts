@@ -36,7 +36,7 @@ export function useSession(): Session {
  * because the cluster checks the token again for each request.
  */
 export async function logIn(token: string): Promise<Session> {
-  const client = connectRemote({ endpoints: [baseUrl], token }, { fewWrites: true })
+  const client = connectRemote({ endpoints: [baseUrl], token }, { usesIdempotencyKeysInsteadOfSession: true })
   const me = await client.me({ isStale: true }).catch((error: unknown) => {
     // Retries with a linearizable read, because a lagging node may not know a new token yet.
     if (!(error instanceof TrivetError) || error.code !== 'unauthenticated') throw error
@@ -57,5 +57,9 @@ export function staleSessionOf(session: Session): Session {
     return fetch(url, init)
   }
   const options = { endpoints: [baseUrl], token: session.token, fetch: fetchStale }
-  return { ...session, client: connectRemote(options, { fewWrites: true }), usesStaleReads: true }
+  return {
+    ...session,
+    client: connectRemote(options, { usesIdempotencyKeysInsteadOfSession: true }),
+    usesStaleReads: true,
+  }
 }

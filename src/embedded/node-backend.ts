@@ -26,7 +26,7 @@ import {
 } from '../sdk/results.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import type { RestLeases } from '../sdk/transport/leases.ts'
-import type { Fields } from '../sdk/transport/responses.ts'
+import type { ResponseFields } from '../sdk/transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
@@ -38,7 +38,7 @@ import type {
   WriteOptions,
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
-import { type OrderOptions, writeTargetsOf } from '../sdk/write-order.ts'
+import { type WriteOrderOptions, writeTargetsOf } from '../sdk/write-order.ts'
 import type { CommandCaller } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { decodeCursor, encodeCursor } from '../service/cursor.ts'
@@ -105,9 +105,9 @@ export class NodeBackend implements Backend {
     this.#writes = sharedClient?.writes ?? new NodeWrites(service)
     this.client = sharedClient?.client ?? {
       givenEndpoints: [],
-      timeoutMs: options.callTimeoutMs,
+      callTimeoutMs: options.callTimeoutMs,
       hasTokenFunction: false,
-      order: this.#writes.writeOrder,
+      writeOrder: this.#writes.writeOrder,
     }
     sharedClientByService.set(service, { client: this.client, writes: this.#writes })
     this.undo = nodeUndo(service, (store, call) => this.authorizeRead(store, call))
@@ -125,7 +125,7 @@ export class NodeBackend implements Backend {
 
   async run<O extends SingleOperation>(
     operation: O,
-    options: ReadOptions & WriteOptions & OrderOptions,
+    options: ReadOptions & WriteOptions & WriteOrderOptions,
   ): Promise<SingleResult<O>> {
     const call = {
       ...this.#serviceCallOf(options),
@@ -141,7 +141,7 @@ export class NodeBackend implements Backend {
   async deleteRange(
     store: string,
     bounds: KeyBounds,
-    options: WriteOptions & OrderOptions,
+    options: WriteOptions & WriteOrderOptions,
   ): Promise<RangeDeleted> {
     const { auth, writes } = this.#service
     const call = this.#serviceCallOf(options)
@@ -160,7 +160,7 @@ export class NodeBackend implements Backend {
 
   async transact(
     transaction: TransactionRequest,
-    options: WriteOptions & StalenessOptions & OrderOptions,
+    options: WriteOptions & StalenessOptions & WriteOrderOptions,
   ): Promise<TransactionOutcome> {
     const call = this.#serviceCallOf(options)
     return this.#writes.runInOrder({ writeTargets: writeTargetsOf(transaction), call, options }, () =>
@@ -282,7 +282,7 @@ export class NodeBackend implements Backend {
   async history<Result>(
     request: HistoryRequest,
     options: CallOptions,
-    parse: (body: Fields) => Result,
+    parse: (body: ResponseFields) => Result,
   ): Promise<Result> {
     const { type, store, parameters } = request
     const executeQuery = {

@@ -30,7 +30,7 @@ export function nodeUndo(
     }
   }
   return {
-    timeAgo: (store, ms, options) => authorizeRead(store, options).then(() => timeAgo(status, ms)),
+    clusterTimeAgo: (store, ms, options) => authorizeRead(store, options).then(() => timeAgo(status, ms)),
     revert: (store, query, options) =>
       runWithPermitAndMemory(store, options, (permit, reservation) =>
         undo.revert(permit, query, reservation),

@@ -155,7 +155,7 @@ class NodeWatch {
     const sdkEvent = sdkEventOf(event)
     const isLastOfRevision = event.type !== 'progress' && (event.last || event.id.n === undefined)
     this.#revisionEnds.process(isLastOfRevision ? markAsLastOfRevision(sdkEvent) : sdkEvent, {
-      isWanted: true,
+      isForThisWatch: true,
       reportsRevisionEnds: true,
     })
   }

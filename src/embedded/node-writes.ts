@@ -8,12 +8,12 @@ import type { SingleOperation } from '../sdk/operations.ts'
 import { abortable } from '../sdk/transport/sleep.ts'
 import { Timeouts } from '../sdk/transport/timeouts.ts'
 import {
-  type OrderOptions,
-  OrderWait,
-  orderOption,
   type PlaceInWriteOrder,
   WriteOrder,
+  type WriteOrderOptions,
+  WriteOrderWait,
   type WriteTarget,
+  writeOrderOption,
   writeTargetOf,
 } from '../sdk/write-order.ts'
 import type { Idempotency } from '../service/idempotency.ts'
@@ -45,7 +45,7 @@ type WaitingWrite = {
   readonly operation: SingleOperation
   readonly call: CallWithIdempotency
   readonly queuePosition: PlaceInWriteOrder
-  readonly orderWait: OrderWait
+  readonly orderWait: WriteOrderWait
   readonly resolveResponse: (response: Promise<Response>) => void
 }
 
@@ -62,21 +62,22 @@ export class NodeWrites {
   async write(
     operation: SingleOperation,
     call: CallWithIdempotency,
-    options: OrderOptions,
+    options: WriteOrderOptions,
   ): Promise<Response> {
     call.signal?.throwIfAborted()
-    const queuePosition = (options[orderOption] ?? this.writeOrder).enter([
-      writeTargetOf(operation, { isAlone: false }),
+    const queuePosition = (options[writeOrderOption] ?? this.writeOrder).enter([
+      writeTargetOf(operation, { isUnbatchable: false }),
     ])
     try {
-      if (queuePosition.isFirst) return await executeSingle(this.#service, call, operation, embeddedDialect)
+      if (queuePosition.isFirstInWriteOrder)
+        return await executeSingle(this.#service, call, operation, embeddedDialect)
       return await new Promise<Response>((resolveResponse, onFailure) => {
         const orderWait = this.#waitUntilFirst(queuePosition, call, {
-          onFirst: () => this.#executeGroup(write),
+          onFirstInWriteOrder: () => this.#executeGroup(write),
           onFailure,
         })
         const write: WaitingWrite = { operation, call, queuePosition, orderWait, resolveResponse }
-        queuePosition.backendWrite = write
+        queuePosition.backendCall = write
       })
     } finally {
       queuePosition.leave()
@@ -89,15 +90,15 @@ export class NodeWrites {
       writeTargets,
       call,
       options,
-    }: { writeTargets: readonly WriteTarget[]; call: Call; options: OrderOptions },
+    }: { writeTargets: readonly WriteTarget[]; call: Call; options: WriteOrderOptions },
     execute: () => Promise<Result>,
   ): Promise<Result> {
     call.signal?.throwIfAborted()
-    const queuePosition = (options[orderOption] ?? this.writeOrder).enter(writeTargets)
+    const queuePosition = (options[writeOrderOption] ?? this.writeOrder).enter(writeTargets)
     try {
-      if (!queuePosition.isFirst)
-        await new Promise<void>((onFirst, onFailure) =>
-          this.#waitUntilFirst(queuePosition, call, { onFirst, onFailure }),
+      if (!queuePosition.isFirstInWriteOrder)
+        await new Promise<void>((onFirstInWriteOrder, onFailure) =>
+          this.#waitUntilFirst(queuePosition, call, { onFirstInWriteOrder, onFailure }),
         )
       return await execute()
     } finally {
@@ -108,9 +109,9 @@ export class NodeWrites {
   #waitUntilFirst(
     queuePosition: PlaceInWriteOrder,
     { deadline, signal }: Call,
-    callbacks: { readonly onFirst: () => void; readonly onFailure: (error: unknown) => void },
-  ): OrderWait {
-    return new OrderWait(queuePosition, {
+    callbacks: { readonly onFirstInWriteOrder: () => void; readonly onFailure: (error: unknown) => void },
+  ): WriteOrderWait {
+    return new WriteOrderWait(queuePosition, {
       deadline: { at: deadline, timeouts: this.#timeouts },
       signal,
       ...callbacks,
@@ -185,8 +186,10 @@ function groupOf(first: WaitingWrite): WaitingWrite[] {
  * has already failed or been proposed.
  */
 function nextQueuedWrite({ queuePosition }: WaitingWrite): WaitingWrite | undefined {
-  const { nextWrite: follower } = queuePosition
-  return follower?.onFirst === undefined ? undefined : (follower.backendWrite as WaitingWrite | undefined)
+  const { nextBatchableWrite: follower } = queuePosition
+  return follower?.onFirstInWriteOrder === undefined
+    ? undefined
+    : (follower.backendCall as WaitingWrite | undefined)
 }
 
 function valueBytesOf({ operation }: WaitingWrite): number {

@@ -18,7 +18,7 @@ import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
 import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { acquireLease, type Lease } from '../sdk/leases/lease.ts'
 import { checkOptions } from '../sdk/options.ts'
-import { Scope } from '../sdk/scope.ts'
+import { LifecycleScope } from '../sdk/scope.ts'
 import { type StoreChanges, settingsRequestBody } from '../sdk/settings.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
@@ -88,7 +88,7 @@ export class Node implements AsyncDisposable {
   readonly #node: ClusterNode
   readonly #service: Service
   readonly #callTimeoutMs: number
-  readonly #scope = new Scope()
+  readonly #scope = new LifecycleScope()
 
   private constructor(node: ClusterNode, limits: ClusterConfig['limits'], timeoutMs: number) {
     this.#node = node

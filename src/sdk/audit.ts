@@ -5,7 +5,13 @@ import { AuditPage } from '../protocol/audit.ts'
 import { withOneUnit } from '../protocol/duration.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { queryString } from './transport/paths.ts'
-import { type Fields, parseResponse, readBySchema, readDate, requireFields } from './transport/responses.ts'
+import {
+  parseResponse,
+  type ResponseFields,
+  readBySchema,
+  readDate,
+  requireFields,
+} from './transport/responses.ts'
 import type { HttpResponse } from './transport/retry-rules.ts'
 import type { CallOptions } from './types.ts'
 
@@ -50,7 +56,7 @@ export function auditRequest({
 }
 
 export function readAudit(response: HttpResponse): AuditPage {
-  const readDetails = (source: Fields, name: string) => requireFields(source[name]) as AuditDetails
+  const readDetails = (source: ResponseFields, name: string) => requireFields(source[name]) as AuditDetails
   return parseResponse(response, false, (body) =>
     readBySchema(AuditPage, body, { time: readDate, details: readDetails }),
   )

@@ -9,7 +9,7 @@ import type { LeaseBackend } from './leases/lease.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
 import type { KeyBounds, SingleOperation } from './operations.ts'
 import type { ListedEntry, SingleResult, TransactionOutcome, TransactionRequest } from './results.ts'
-import type { Fields } from './transport/responses.ts'
+import type { ResponseFields } from './transport/responses.ts'
 import type {
   CallOptions,
   KeysOptions,
@@ -53,14 +53,14 @@ export type BackendClient = {
   /** The endpoints that were passed to `connect`. Empty for an embedded node. */
   readonly givenEndpoints: readonly string[]
   /** How long a call may take, in milliseconds. */
-  readonly timeoutMs: number
+  readonly callTimeoutMs: number
   /** True if the secret comes from a function or a login, so the next request may have another secret. */
   readonly hasTokenFunction: boolean
   /**
-   * Keeps the client's writes of each key in the order of their calls. The internal option `orderOption`
+   * Keeps the client's writes of each key in the order of their calls. The internal option `writeOrderOption`
    * replaces this ordering for one write.
    */
-  readonly order: WriteOrdering
+  readonly writeOrder: WriteOrdering
 }
 
 /**
@@ -91,7 +91,7 @@ export interface Backend {
   history<Result>(
     request: HistoryRequest,
     options: CallOptions,
-    parse: (body: Fields) => Result,
+    parse: (body: ResponseFields) => Result,
   ): Promise<Result>
   /**
    * Reads the cluster's current revision, which includes every write that was acknowledged before the call.

@@ -5,7 +5,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import { type Duration, toMilliseconds } from './duration.ts'
 import { hasIsolatedRequests, withResolvers } from './runtime.ts'
-import type { Scope } from './scope.ts'
+import type { LifecycleScope } from './scope.ts'
 import { abortable, sleep } from './transport/sleep.ts'
 import type { CallOptions } from './types.ts'
 
@@ -19,17 +19,18 @@ export type RetryOptions = CallOptions & {
 
 /** The outcome of one attempt. After a conflict, `key` identifies the contended key (see `keyId`). */
 export type AttemptOutcome<Result> =
-  { readonly type: 'done'; readonly result: Result } | { readonly type: 'conflict'; readonly key: string }
+  | { readonly type: 'done'; readonly result: Result }
+  | { readonly type: 'conflict'; readonly contendedKeyId: string }
 
 type RetriedWrite<Result> = {
-  readonly scope: Scope
+  readonly scope: LifecycleScope
   /** The `keyId` of the contended key, if it is known before the first attempt. */
-  readonly key?: string
+  readonly contendedKeyId?: string
   /**
    * Runs one attempt. `signal` aborts with the caller's signal, and at the timeout. Use `signal` for the
    * attempt's reads but not for its write, because an aborted write has an unknown outcome.
    */
-  readonly attempt: (signal: AbortSignal) => Promise<AttemptOutcome<Result>>
+  readonly runAttempt: (signal: AbortSignal) => Promise<AttemptOutcome<Result>>
 }
 
 /**
@@ -58,7 +59,7 @@ export function keyId({ store, key }: { readonly store: string; readonly key: st
 
 /** Rejects with the error of an attempt, with the signal's reason, or with `deadline-exceeded`. */
 export async function retryConflicts<Result>(
-  { scope, key, attempt }: RetriedWrite<Result>,
+  { scope, contendedKeyId, runAttempt }: RetriedWrite<Result>,
   options: RetryOptions,
 ): Promise<Result> {
   options.signal?.throwIfAborted()
@@ -69,13 +70,13 @@ export async function retryConflicts<Result>(
   const timer = setTimeout(() => aborter.abort(timeoutError(timeoutMs, conflictCount)), timeoutMs)
   const onAbort = () => aborter.abort(options.signal?.reason)
   options.signal?.addEventListener('abort', onAbort)
-  let queueEntry = key === undefined ? undefined : joinKeyQueue(scope.root, key)
+  let queueEntry = contendedKeyId === undefined ? undefined : joinKeyQueue(scope.root, contendedKeyId)
   try {
     for (;;) {
-      if (queueEntry?.started !== undefined) await abortable(queueEntry.started, signal)
+      if (queueEntry?.previousCallerWait !== undefined) await abortable(queueEntry.previousCallerWait, signal)
       scope.throwIfClosed()
       const attemptStartedAt = performance.now()
-      const outcome = await attempt(signal)
+      const outcome = await runAttempt(signal)
       if (outcome.type === 'done') return outcome.result
       conflictCount += 1
       const attemptMs = Math.max(1, performance.now() - attemptStartedAt)
@@ -83,7 +84,7 @@ export async function retryConflicts<Result>(
         maxBackoffMs,
         attemptMs * Math.min(2 ** (conflictCount - 1), maxPauseInAttemptDurations),
       )
-      queueEntry ??= joinKeyQueue(scope.root, outcome.key)
+      queueEntry ??= joinKeyQueue(scope.root, outcome.contendedKeyId)
       await sleep(Math.random() * longestPauseMs, signal)
     }
   } finally {
@@ -106,8 +107,8 @@ type KeyQueueEntry = {
    * Resolves when the previous caller has finished or has taken too long, so that this caller may begin.
    * Undefined if there is no previous caller.
    */
-  readonly started: Promise<void> | undefined
-  readonly ended: Promise<void>
+  readonly previousCallerWait: Promise<void> | undefined
+  readonly callerEnded: Promise<void>
   end(): void
 }
 
@@ -115,22 +116,22 @@ type KeyQueueEntry = {
  * For each client and key, the last entry in the queue of callers that update the key. A new caller waits for
  * that entry, and then replaces it here.
  */
-const lastQueueEntriesByClient = new WeakMap<Scope, Map<string, KeyQueueEntry>>()
+const lastQueueEntriesByClient = new WeakMap<LifecycleScope, Map<string, KeyQueueEntry>>()
 
 /**
  * Adds a caller to its client's queue for a key. The callers run one after the other, because only one of
  * several simultaneous updates of a key can succeed. Returns undefined in Cloudflare Workers, where callers
  * must not wait for each other.
  */
-function joinKeyQueue(clientScope: Scope, key: string): KeyQueueEntry | undefined {
+function joinKeyQueue(clientScope: LifecycleScope, key: string): KeyQueueEntry | undefined {
   if (hasIsolatedRequests) return undefined
   const lastEntryByKey = lastQueueEntriesByClient.get(clientScope) ?? new Map<string, KeyQueueEntry>()
   lastQueueEntriesByClient.set(clientScope, lastEntryByKey)
   const previousEntry = lastEntryByKey.get(key)
-  const { promise: ended, resolve } = withResolvers<void>()
+  const { promise: callerEnded, resolve } = withResolvers<void>()
   const queueEntry: KeyQueueEntry = {
-    started: previousEntry && waitForPreviousCaller(previousEntry),
-    ended,
+    previousCallerWait: previousEntry && waitForPreviousCaller(previousEntry),
+    callerEnded,
     end() {
       resolve()
       if (lastEntryByKey.get(key) === queueEntry) lastEntryByKey.delete(key)
@@ -140,10 +141,10 @@ function joinKeyQueue(clientScope: Scope, key: string): KeyQueueEntry | undefine
   return queueEntry
 }
 
-async function waitForPreviousCaller({ started, ended }: KeyQueueEntry): Promise<void> {
-  await started
+async function waitForPreviousCaller({ previousCallerWait, callerEnded }: KeyQueueEntry): Promise<void> {
+  await previousCallerWait
   const waitTimeout = withResolvers<void>()
   const timer = setTimeout(waitTimeout.resolve, maxPreviousCallerWaitMs)
-  await Promise.race([ended, waitTimeout.promise])
+  await Promise.race([callerEnded, waitTimeout.promise])
   clearTimeout(timer)
 }

@@ -14,7 +14,7 @@ import type { ChangedKey, ChangedKeysOptions, HistoryChange, HistoryOptions } fr
 import { checkLimit } from './levels.ts'
 import { checkUnicode } from './operations.ts'
 import { fromBase64, readExpiryField } from './results.ts'
-import { type Fields, readBySchema, readDate, readString } from './transport/responses.ts'
+import { type ResponseFields, readBySchema, readDate, readString } from './transport/responses.ts'
 import type { Bytes, CallOptions, PointInTime } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
 
@@ -40,13 +40,13 @@ export function millisecondsAgoOf(point: PointInTime | undefined): number | unde
  * records its changes in cluster time.
  */
 export async function resolvePoint(
-  backend: Pick<UndoBackend, 'timeAgo'>,
+  backend: Pick<UndoBackend, 'clusterTimeAgo'>,
   store: string,
   point: PointInTime | undefined,
   { signal }: CallOptions,
 ): Promise<PointInTime | undefined> {
   const agoMs = millisecondsAgoOf(point)
-  return agoMs === undefined ? point : new Date(await backend.timeAgo(store, agoMs, { signal }))
+  return agoMs === undefined ? point : new Date(await backend.clusterTimeAgo(store, agoMs, { signal }))
 }
 
 export async function* readHistory(
@@ -135,14 +135,14 @@ async function selectionParametersOf(
 /** Converts the fields whose type in the SDK differs from their JSON, such as times and bytes. */
 const fieldReaders = {
   time: readDate,
-  expires: (from: Fields) => readExpiryField(from).expires,
+  expires: (from: ResponseFields) => readExpiryField(from).expires,
   value: readValue,
   leased: readFlag,
   purged: readFlag,
   changedByOthers: readFlag,
 }
 
-function readFlag(source: Fields, name: string): true | undefined {
+function readFlag(source: ResponseFields, name: string): true | undefined {
   return source[name] === true || undefined
 }
 
@@ -150,7 +150,7 @@ function readFlag(source: Fields, name: string): true | undefined {
  * Reads a value, which is base64 from REST and bytes from an embedded node. The bytes are copied, because
  * they are a view into a larger database row.
  */
-function readValue(source: Fields, name: string): Bytes {
+function readValue(source: ResponseFields, name: string): Bytes {
   const value = source[name]
   return value instanceof Uint8Array ? new Uint8Array(value) : fromBase64(readString(source, name))
 }

@@ -31,10 +31,10 @@ import type {
   Value,
 } from './types.ts'
 import {
-  type OrderOptions,
-  orderOption,
   type PlaceInWriteOrder,
   runInWriteOrder,
+  type WriteOrderOptions,
+  writeOrderOption,
   writeTargetOf,
 } from './write-order.ts'
 
@@ -100,10 +100,10 @@ function isKeyValuePair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
 async function executeSeparately(
   backend: Backend,
   operations: readonly MultiKeyOperation[],
-  options: OrderOptions,
+  options: WriteOrderOptions,
 ): Promise<MultiKeyResult> {
   const groups = [...splitIntoGroups(operations)]
-  const reservedPlaces = groups.length > 1 ? reserveOrderPlaces(backend, groups, options) : []
+  const writeOrderPlaces = groups.length > 1 ? reserveOrderPlaces(backend, groups, options) : []
   let revision = 0
   const results: OperationResult<EntryWithoutReaders>[] = []
   try {
@@ -112,17 +112,17 @@ async function executeSeparately(
       // (`batcher.ts`).
       const runGroup = (orderedOptions: CallOptions) =>
         Promise.allSettled(group.map((operation) => backend.run(operation, orderedOptions)))
-      const place = reservedPlaces[index]
-      for (const outcome of await (place === undefined
+      const writeOrderPlace = writeOrderPlaces[index]
+      for (const outcome of await (writeOrderPlace === undefined
         ? runGroup(options)
-        : runInWriteOrder(place, options, runGroup))) {
+        : runInWriteOrder(writeOrderPlace, options, runGroup))) {
         if (outcome.status === 'rejected') throw outcome.reason
         revision = Math.max(revision, outcome.value.revision)
         results.push(outcome.value)
       }
     }
   } finally {
-    for (const place of reservedPlaces) place.leave()
+    for (const writeOrderPlace of writeOrderPlaces) writeOrderPlace.leave()
   }
   return { revision, results }
 }
@@ -134,11 +134,11 @@ async function executeSeparately(
 function reserveOrderPlaces(
   backend: Backend,
   groups: readonly (readonly MultiKeyOperation[])[],
-  options: OrderOptions,
+  options: WriteOrderOptions,
 ): PlaceInWriteOrder[] {
-  const order = options[orderOption] ?? backend.client.order
+  const order = options[writeOrderOption] ?? backend.client.writeOrder
   return groups.map((group) =>
-    order.enter(group.filter(isWrite).map((operation) => writeTargetOf(operation, { isAlone: true }))),
+    order.enter(group.filter(isWrite).map((operation) => writeTargetOf(operation, { isUnbatchable: true }))),
   )
 }
 
@@ -182,8 +182,8 @@ export async function deleteRange(
   }
   if (isAtomic({ atomic, idempotencyKey }))
     return backend.deleteRange(store, bounds, { signal, idempotencyKey })
-  const place = backend.client.order.enter([{ type: 'range', store, bounds }])
-  return runInWriteOrder(place, { signal }, (orderedOptions) =>
+  const writeOrderPlace = backend.client.writeOrder.enter([{ type: 'range', store, bounds }])
+  return runInWriteOrder(writeOrderPlace, { signal }, (orderedOptions) =>
     deleteRangeNonAtomic(backend, { store, ...bounds }, orderedOptions),
   )
 }

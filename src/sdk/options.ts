@@ -3,63 +3,81 @@
 
 import { TrivetError } from '../protocol/errors.ts'
 
-const signalOptions = ['signal'] as const
-const readOptions = ['signal', 'at', 'maxStale', 'consistency', 'minRevision'] as const
-const writeOptions = ['signal', 'idempotencyKey'] as const
-const expiryOptions = ['ttl', 'expires', 'lease'] as const
-const contentOptions = [...expiryOptions, 'contentType'] as const
-const rangeOptions = ['prefix', 'start', 'end'] as const
-const listingOptions = [...readOptions, ...rangeOptions, 'reverse', 'limit'] as const
-const setOptions = [...writeOptions, ...contentOptions, 'ifRevision', 'ifAbsent'] as const
-const incrementOptions = [...writeOptions, ...expiryOptions, 'ifRevision', 'ifAbsent'] as const
-const historyOptions = ['signal', 'key', 'prefix', 'from', 'by', 'includeMinted', 'values', 'limit'] as const
-const undoOptions = ['signal', 'prefix', 'dryRun', 'includeExpired', 'onProgress'] as const
-const lockOptions = ['signal', 'ttl', 'wait', 'value'] as const
+const signalOptionNames = ['signal'] as const
+const readOptionNames = ['signal', 'at', 'maxStale', 'consistency', 'minRevision'] as const
+const writeOptionNames = ['signal', 'idempotencyKey'] as const
+const expiryOptionNames = ['ttl', 'expires', 'lease'] as const
+const contentOptionNames = [...expiryOptionNames, 'contentType'] as const
+const rangeOptionNames = ['prefix', 'start', 'end'] as const
+const listingOptionNames = [...readOptionNames, ...rangeOptionNames, 'reverse', 'limit'] as const
+const setOptionNames = [...writeOptionNames, ...contentOptionNames, 'ifRevision', 'ifAbsent'] as const
+const incrementOptionNames = [...writeOptionNames, ...expiryOptionNames, 'ifRevision', 'ifAbsent'] as const
+const historyOptionNames = [
+  'signal',
+  'key',
+  'prefix',
+  'from',
+  'by',
+  'includeMinted',
+  'values',
+  'limit',
+] as const
+const undoOptionNames = ['signal', 'prefix', 'dryRun', 'includeExpired', 'onProgress'] as const
+const lockOptionNames = ['signal', 'ttl', 'wait', 'value'] as const
 const settingNames = ['ttl', 'history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
-const auditOptions = ['signal', 'by', 'action', 'store', 'since', 'before', 'limit', 'consistency'] as const
-const nodeOptions = ['signal', 'as', 'maxStale'] as const
+const auditOptionNames = [
+  'signal',
+  'by',
+  'action',
+  'store',
+  'since',
+  'before',
+  'limit',
+  'consistency',
+] as const
+const embeddedOpenOptionNames = ['signal', 'as', 'maxStale'] as const
 
 /**
  * The option names that each call accepts. The compiler keeps this table complete: a use of `checkOptions`
  * compiles only if the call's list equals the fields of its options type.
  */
 const optionsByCall = {
-  'this call': signalOptions,
-  get: readOptions,
-  exists: readOptions,
-  set: setOptions,
-  delete: [...writeOptions, 'ifRevision'],
-  increment: incrementOptions,
-  touch: [...writeOptions, ...expiryOptions, 'ifRevision'],
-  getKeys: listingOptions,
-  entries: listingOptions,
-  list: [...listingOptions, 'cursor'],
-  children: [...listingOptions, 'delimiter'],
-  count: [...readOptions, ...rangeOptions, 'delimiter', 'limit'],
-  getMany: [...readOptions, 'atomic'],
-  existsMany: [...readOptions, 'atomic'],
-  setMany: [...writeOptions, ...contentOptions, 'atomic'],
-  'an entry of setMany': [...contentOptions, 'key', 'value'],
-  deleteMany: [...writeOptions, 'atomic'],
-  deleteRange: [...writeOptions, 'atomic', 'dryRun'],
-  'the range of deleteRange': [...writeOptions, ...rangeOptions, 'all', 'atomic', 'dryRun'],
-  update: [...contentOptions, 'signal', 'timeout', 'fence'],
-  swap: [...contentOptions, 'signal'],
+  'this call': signalOptionNames,
+  get: readOptionNames,
+  exists: readOptionNames,
+  set: setOptionNames,
+  delete: [...writeOptionNames, 'ifRevision'],
+  increment: incrementOptionNames,
+  touch: [...writeOptionNames, ...expiryOptionNames, 'ifRevision'],
+  getKeys: listingOptionNames,
+  entries: listingOptionNames,
+  list: [...listingOptionNames, 'cursor'],
+  children: [...listingOptionNames, 'delimiter'],
+  count: [...readOptionNames, ...rangeOptionNames, 'delimiter', 'limit'],
+  getMany: [...readOptionNames, 'atomic'],
+  existsMany: [...readOptionNames, 'atomic'],
+  setMany: [...writeOptionNames, ...contentOptionNames, 'atomic'],
+  'an entry of setMany': [...contentOptionNames, 'key', 'value'],
+  deleteMany: [...writeOptionNames, 'atomic'],
+  deleteRange: [...writeOptionNames, 'atomic', 'dryRun'],
+  'the range of deleteRange': [...writeOptionNames, ...rangeOptionNames, 'all', 'atomic', 'dryRun'],
+  update: [...contentOptionNames, 'signal', 'timeout', 'fence'],
+  swap: [...contentOptionNames, 'signal'],
   register: ['signal', 'ttl', 'contentType', 'onError'],
   watch: ['signal', 'prefix', 'key', 'from', 'snapshot'],
   mirror: ['signal', 'prefix', 'maxBytes', 'onError', 'wait', 'rejectInvalid'],
-  history: [...historyOptions, 'to', 'order'],
-  changedKeys: [...historyOptions, 'deleted'],
-  revert: [...undoOptions, 'key', 'all', 'to', 'by', 'includeMinted', 'asOf'],
-  restore: [...undoOptions, 'from', 'ifAbsent'],
-  lock: lockOptions,
+  history: [...historyOptionNames, 'to', 'order'],
+  changedKeys: [...historyOptionNames, 'deleted'],
+  revert: [...undoOptionNames, 'key', 'all', 'to', 'by', 'includeMinted', 'asOf'],
+  restore: [...undoOptionNames, 'from', 'ifAbsent'],
+  lock: lockOptionNames,
   campaign: ['signal', 'ttl', 'value', 'onError'],
   typed: ['prefix'],
-  'deleteRange of a typed store': ['signal', ...rangeOptions, 'all', 'atomic', 'dryRun'],
+  'deleteRange of a typed store': ['signal', ...rangeOptionNames, 'all', 'atomic', 'dryRun'],
   transact: ['signal', 'timeout', 'fence'],
-  commit: writeOptions,
-  'a set in a transaction': contentOptions,
-  'an increment or touch in a transaction': expiryOptions,
+  commit: writeOptionNames,
+  'a set in a transaction': contentOptionNames,
+  'an increment or touch in a transaction': expiryOptionNames,
   connect: ['endpoints', 'token', 'login', 'discover', 'timeout', 'ca', 'fetch', 'maxStale'],
   open: ['signal', 'maxStale'],
   store: ['maxStale'],
@@ -69,12 +87,12 @@ const optionsByCall = {
   rotateToken: ['signal', 'overlap', 'ttl'],
   updateToken: ['admin', 'monitor', 'backup', 'stores', 'mint', 'ttl'],
   'a change of members': ['signal', 'force'],
-  audit: auditOptions,
+  audit: auditOptionNames,
   usage: ['signal', 'limit'],
-  'this call of a node': nodeOptions,
+  'this call of a node': embeddedOpenOptionNames,
   'transact of a node': ['signal', 'as', 'timeout', 'fence'],
-  'audit of a node': [...auditOptions, 'as', 'maxStale'],
-  'usage of a node': [...nodeOptions, 'limit'],
+  'audit of a node': [...auditOptionNames, 'as', 'maxStale'],
+  'usage of a node': [...embeddedOpenOptionNames, 'limit'],
 } as const
 
 type CallName = keyof typeof optionsByCall

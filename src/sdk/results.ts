@@ -7,7 +7,7 @@ import type { Operation } from './operations.ts'
 import { resultHasRevision, type SingleOperation, type TransactionCondition } from './operations.ts'
 import { isInstance } from './runtime.ts'
 import {
-  type Fields,
+  type ResponseFields,
   readBoolean,
   readDate,
   readInteger,
@@ -56,7 +56,9 @@ export type SingleResult<O extends SingleOperation> = ResultOf<O['op']> & { read
 
 type ResultOf<Op> = OperationResult<EntryWithoutReaders> & { readonly op: Op }
 
-const resultReaders: { readonly [Op in Operation['op']]: (result: Fields, key: string) => ResultOf<Op> } = {
+const resultReaders: {
+  readonly [Op in Operation['op']]: (result: ResponseFields, key: string) => ResultOf<Op>
+} = {
   get: (result, key) => ({ op: 'get', entry: readEntry(key, result) }),
   head: (result, key) => ({ op: 'head', entry: readEntryHead(key, result) }),
   exists: (result) => ({ op: 'exists', exists: readBoolean(result, 'exists') }),
@@ -72,14 +74,17 @@ const resultReaders: { readonly [Op in Operation['op']]: (result: Fields, key: s
 }
 
 /** Reads the result of one operation. Throws if the result has the wrong shape for that operation. */
-export function readSingleResult<O extends SingleOperation>(operation: O, result: Fields): SingleResult<O> {
+export function readSingleResult<O extends SingleOperation>(
+  operation: O,
+  result: ResponseFields,
+): SingleResult<O> {
   const op: O['op'] = operation.op
   const revision = resultHasRevision(operation) ? readInteger(result, 'revision') : 0
   return Object.assign(resultReaders[op](result, operation.key), { revision })
 }
 
 /** Converts the response to a GET or HEAD of a key into the shape of a result in a batch. */
-export function resultFieldsOfKeyResponse(response: HttpResponse): Fields {
+export function resultFieldsOfKeyResponse(response: HttpResponse): ResponseFields {
   return {
     found: true,
     exists: true,
@@ -123,7 +128,7 @@ export function requireCompleteOutcome({
  */
 export function readTransaction(
   { onSuccess, onFailure }: TransactionRequest,
-  body: Fields,
+  body: ResponseFields,
 ): { readonly outcome: TransactionOutcome; readonly isComplete: boolean } {
   const succeeded = readBoolean(body, 'succeeded')
   const operations = succeeded ? onSuccess : onFailure
@@ -163,12 +168,12 @@ export class ForgottenReads extends TrivetError {
  * Whether the result of a read says that the key exists, but lacks its value and metadata. That happens in
  * the response to a retry, because the node remembers only the revision of each read.
  */
-function lacksReadValue({ op }: Operation, result: Fields): boolean {
+function lacksReadValue({ op }: Operation, result: ResponseFields): boolean {
   return (op === 'get' || op === 'head') && result['found'] === true && result['contentType'] === undefined
 }
 
 /** Reads one key of a listing. Throws for any other line. */
-export function readListedEntry(line: Fields): ListedEntry {
+export function readListedEntry(line: ResponseFields): ListedEntry {
   const { value } = line
   return {
     key: readString(line, 'key'),
@@ -186,7 +191,7 @@ export function listedEntryToEntry({ value, ...metadata }: ListedEntry): Entry {
   return withValueReaders({ ...metadata, value })
 }
 
-function readEntry(key: string, result: Fields): EntryWithoutReaders | undefined {
+function readEntry(key: string, result: ResponseFields): EntryWithoutReaders | undefined {
   if (!readBoolean(result, 'found')) return undefined
   // `body` is set if the key was read with its own GET request. That buffer contains only the value, so it
   // needs no copy.
@@ -200,7 +205,7 @@ function readEntry(key: string, result: Fields): EntryWithoutReaders | undefined
   return withExpiryAndLease(entry, result)
 }
 
-function readEntryHead(key: string, result: Fields): EntryHead | undefined {
+function readEntryHead(key: string, result: ResponseFields): EntryHead | undefined {
   if (!readBoolean(result, 'found')) return undefined
   const metadata = {
     key,
@@ -210,12 +215,15 @@ function readEntryHead(key: string, result: Fields): EntryHead | undefined {
   return withExpiryAndLease(metadata, result)
 }
 
-function withExpiryAndLease<Metadata extends EntryHead>(metadata: Metadata, result: Fields): Metadata {
+function withExpiryAndLease<Metadata extends EntryHead>(
+  metadata: Metadata,
+  result: ResponseFields,
+): Metadata {
   if (result['expires'] !== undefined) Object.assign(metadata, readExpiryField(result))
   return result['leased'] === true ? Object.assign(metadata, { leased: true }) : metadata
 }
 
-export function readExpiryField(source: Fields): { readonly expires?: Date } {
+export function readExpiryField(source: ResponseFields): { readonly expires?: Date } {
   const { expires } = source
   if (expires === undefined || expires === null) return {}
   const time = readDate(source, 'expires')
@@ -224,7 +232,7 @@ export function readExpiryField(source: Fields): { readonly expires?: Date } {
 }
 
 /** Reads a 64-bit integer, which arrives as a number, as a `bigint`, or in JSON as decimal text. */
-function readInt64(source: Fields, name: string): bigint {
+function readInt64(source: ResponseFields, name: string): bigint {
   const value = source[name]
   if (typeof value === 'bigint') return value
   if (typeof value === 'number' && Number.isSafeInteger(value)) return BigInt(value)
@@ -236,7 +244,7 @@ function readInt64(source: Fields, name: string): bigint {
  * Reads bytes or base64. Bytes are copied, because MessagePack returns a view that would keep the whole
  * response in memory.
  */
-function readBytes(source: Fields, name: string): Bytes {
+function readBytes(source: ResponseFields, name: string): Bytes {
   const value = source[name]
   if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)
   if (typeof value === 'string') return fromBase64(value)

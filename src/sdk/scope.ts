@@ -6,9 +6,9 @@ import { anySignal } from './runtime.ts'
 
 type Cleanup = (reason: TrivetError) => Promise<unknown>
 
-export class Scope {
+export class LifecycleScope {
   readonly #aborter = new AbortController()
-  readonly #parent: Scope | undefined
+  readonly #parent: LifecycleScope | undefined
   readonly #cleanups = new Set<Cleanup>()
   /**
    * Combines this scope's abort signal with the parent's. It is created only when it is first read, because
@@ -16,7 +16,7 @@ export class Scope {
    */
   #signal: AbortSignal | undefined
 
-  constructor(parent?: Scope) {
+  constructor(parent?: LifecycleScope) {
     this.#parent = parent
   }
 
@@ -32,7 +32,7 @@ export class Scope {
   }
 
   /** The scope of the client or node that this scope belongs to. */
-  get root(): Scope {
+  get root(): LifecycleScope {
     return this.#parent?.root ?? this
   }
 

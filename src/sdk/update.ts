@@ -8,7 +8,7 @@ import { type ValueReaders, withValueReaders } from './entry.ts'
 import { type FenceOptions, fenceConditionsOf, requireLockStillHeld } from './locks/fence.ts'
 import { check, hasExpiry, op, type SetOperation, setOperation } from './operations.ts'
 import type { EntryWithoutReaders } from './results.ts'
-import type { Scope } from './scope.ts'
+import type { LifecycleScope } from './scope.ts'
 import { abortable } from './transport/sleep.ts'
 import type { Bytes, ContentOptions, Entry, Value } from './types.ts'
 
@@ -55,14 +55,14 @@ export type KeyUpdate = {
    * The content type if the update creates the key. By default it depends on whether the value is text or
    * bytes.
    */
-  readonly newContentType?: string
+  readonly contentTypeIfCreated?: string
 }
 
 /** See `StoreUpdate.update`. */
 export function update(
   backend: Backend,
-  scope: Scope,
-  { store, key, change, newContentType }: KeyUpdate,
+  scope: LifecycleScope,
+  { store, key, change, contentTypeIfCreated }: KeyUpdate,
   options: UpdateOptions,
 ): Promise<(Updated & ValueReaders) | undefined> {
   const getOperation = op.get(store, key)
@@ -103,7 +103,7 @@ export function update(
     }
     const conditionalSet = setOperation(store, key, newValue, {
       ...options,
-      contentType: options.contentType ?? entry?.contentType ?? newContentType,
+      contentType: options.contentType ?? entry?.contentType ?? contentTypeIfCreated,
       // Asks the server to keep the key's expiry, instead of writing back the expiry that was read. A `touch`
       // may have changed the expiry since the read, and the revision condition does not detect a `touch`.
       ...(entry !== undefined && !hasExpiry(options) && { ttl: 'keep' }),
@@ -116,7 +116,7 @@ export function update(
     })
     if (writeResult === undefined) {
       await requireLockStillHeld(backend, fenceConditions, signal)
-      return { type: 'conflict', key: contendedKeyId } as const
+      return { type: 'conflict', contendedKeyId } as const
     }
     const { revision, created, changed } = writeResult
     const { value, contentType } = conditionalSet
@@ -126,7 +126,7 @@ export function update(
     } as const
   }
   return retryConflicts<(Updated & ValueReaders) | undefined>(
-    { scope, key: contendedKeyId, attempt: attemptUpdate },
+    { scope, contendedKeyId, runAttempt: attemptUpdate },
     options,
   )
 }

@@ -51,16 +51,16 @@ export type WriteOrdering = { enter(writeTargets: readonly WriteTarget[]): Place
  * The name of an internal option of writes. The option's value is a `WriteOrdering`, which orders this write
  * instead of the client's own ordering.
  */
-export const orderOption = Symbol('order')
+export const writeOrderOption = Symbol('order')
 
-export type OrderOptions = CallOptions & { readonly [orderOption]?: WriteOrdering }
+export type WriteOrderOptions = CallOptions & { readonly [writeOrderOption]?: WriteOrdering }
 
 /**
  * The newest unfinished writes of one key. A new write needs to wait only for these, because they already
  * wait for all earlier writes.
  */
 type UnfinishedKeyWrites = {
-  readonly store: UnfinishedStoreWrites
+  readonly storeWrites: UnfinishedStoreWrites
   readonly key: string
   /**
    * The latest write of the key that does not run in parallel with others. Every later write waits for it.
@@ -74,9 +74,9 @@ type UnfinishedKeyWrites = {
 }
 
 type UnfinishedStoreWrites = {
-  readonly name: string
-  readonly keys: Map<string, UnfinishedKeyWrites>
-  readonly ranges: Map<PlaceInWriteOrder, KeyBounds[]>
+  readonly storeName: string
+  readonly writesByKey: Map<string, UnfinishedKeyWrites>
+  readonly rangesByRangeDelete: Map<PlaceInWriteOrder, KeyBounds[]>
 }
 
 /** Tracks the unfinished writes of one client, by store name and key. */
@@ -104,7 +104,7 @@ export class WriteOrder implements WriteOrdering {
   #writesOfStore(name: string): UnfinishedStoreWrites {
     let storeWrites = this.#writesByStore.get(name)
     if (storeWrites === undefined) {
-      storeWrites = { name, keys: new Map(), ranges: new Map() }
+      storeWrites = { storeName: name, writesByKey: new Map(), rangesByRangeDelete: new Map() }
       this.#writesByStore.set(name, storeWrites)
     }
     return storeWrites
@@ -120,18 +120,18 @@ export class WriteOrder implements WriteOrdering {
       keyWrites.parallelWrites?.places.delete(place)
       if (keyWrites.parallelWrites?.places.size === 0) keyWrites.parallelWrites = undefined
       if (keyWrites.lastWrite === undefined && keyWrites.parallelWrites === undefined)
-        keyWrites.store.keys.delete(keyWrites.key)
-      this.#dropStoreIfIdle(keyWrites.store)
+        keyWrites.storeWrites.writesByKey.delete(keyWrites.key)
+      this.#dropStoreIfIdle(keyWrites.storeWrites)
     }
     for (const target of writeTargets) {
       const storeWrites = target.type === 'range' ? this.#writesByStore.get(target.store) : undefined
-      if (storeWrites?.ranges.delete(place)) this.#dropStoreIfIdle(storeWrites)
+      if (storeWrites?.rangesByRangeDelete.delete(place)) this.#dropStoreIfIdle(storeWrites)
     }
   }
 
   #dropStoreIfIdle(storeWrites: UnfinishedStoreWrites): void {
-    if (storeWrites.keys.size === 0 && storeWrites.ranges.size === 0)
-      this.#writesByStore.delete(storeWrites.name)
+    if (storeWrites.writesByKey.size === 0 && storeWrites.rangesByRangeDelete.size === 0)
+      this.#writesByStore.delete(storeWrites.storeName)
   }
 }
 
@@ -140,10 +140,10 @@ function enqueueKeyWrite(
   { type, key }: KeyWriteTarget,
   { place, isOnlyTarget }: { readonly place: PlaceInWriteOrder; readonly isOnlyTarget: boolean },
 ): UnfinishedKeyWrites {
-  let keyWrites = storeWrites.keys.get(key)
+  let keyWrites = storeWrites.writesByKey.get(key)
   if (keyWrites === undefined) {
-    keyWrites = { store: storeWrites, key, lastWrite: undefined, parallelWrites: undefined }
-    storeWrites.keys.set(key, keyWrites)
+    keyWrites = { storeWrites, key, lastWrite: undefined, parallelWrites: undefined }
+    storeWrites.writesByKey.set(key, keyWrites)
   }
   const { lastWrite, parallelWrites } = keyWrites
   const isCompatibleWithParallelWrites =
@@ -151,9 +151,10 @@ function enqueueKeyWrite(
   const joinsParallelWrites =
     isCompatibleWithParallelWrites &&
     (type === 'lone-increment' || type === 'contender' || type === 'creator')
-  if (lastWrite !== undefined) place.waitFor(lastWrite, { isFollower: isOnlyTarget && !joinsParallelWrites })
-  if (storeWrites.ranges.size > 0)
-    waitForRangeDeletes(storeWrites, key, { place, after: lastWrite?.number ?? 0 })
+  if (lastWrite !== undefined)
+    place.waitFor(lastWrite, { mayShareBatch: isOnlyTarget && !joinsParallelWrites })
+  if (storeWrites.rangesByRangeDelete.size > 0)
+    waitForRangeDeletes(storeWrites, key, { place, after: lastWrite?.placeNumber ?? 0 })
   if (!isCompatibleWithParallelWrites) {
     for (const earlierPlace of parallelWrites.places) place.waitFor(earlierPlace)
     keyWrites.parallelWrites = undefined
@@ -175,8 +176,8 @@ function waitForRangeDeletes(
   key: string,
   { place, after }: { readonly place: PlaceInWriteOrder; readonly after: number },
 ): void {
-  for (const [rangeDeletePlace, deletedRanges] of storeWrites.ranges)
-    if (rangeDeletePlace.number > after && deletedRanges.some((bounds) => rangeContainsKey(bounds, key)))
+  for (const [rangeDeletePlace, deletedRanges] of storeWrites.rangesByRangeDelete)
+    if (rangeDeletePlace.placeNumber > after && deletedRanges.some((bounds) => rangeContainsKey(bounds, key)))
       place.waitFor(rangeDeletePlace)
 }
 
@@ -185,14 +186,14 @@ function enqueueRangeDelete(
   bounds: KeyBounds,
   place: PlaceInWriteOrder,
 ): void {
-  for (const { key, lastWrite, parallelWrites } of storeWrites.keys.values()) {
+  for (const { key, lastWrite, parallelWrites } of storeWrites.writesByKey.values()) {
     if (!rangeContainsKey(bounds, key)) continue
     if (lastWrite !== undefined) place.waitFor(lastWrite)
     for (const earlierPlace of parallelWrites?.places ?? []) place.waitFor(earlierPlace)
   }
-  const deletedRanges = storeWrites.ranges.get(place) ?? []
+  const deletedRanges = storeWrites.rangesByRangeDelete.get(place) ?? []
   deletedRanges.push(bounds)
-  storeWrites.ranges.set(place, deletedRanges)
+  storeWrites.rangesByRangeDelete.set(place, deletedRanges)
 }
 
 function rangeContainsKey({ prefix, start, end }: KeyBounds, key: string): boolean {
@@ -216,29 +217,29 @@ function sortsBefore(one: string, other: string): boolean {
  */
 export class PlaceInWriteOrder {
   /** The position of this write among all writes of the client. Later writes have higher numbers. */
-  readonly number: number
+  readonly placeNumber: number
   /**
    * The backend's object for this write, such as its `Call`. The backend looks up that object for a
    * neighbouring write of the key, in order to send both writes in one batch.
    */
-  backendWrite: unknown
+  backendCall: unknown
   /** Called once, in a microtask, when all writes that this write waits for have ended. */
-  onFirst: (() => void) | undefined
-  readonly #remove: () => void
+  onFirstInWriteOrder: (() => void) | undefined
+  readonly #removeFromWriteOrder: () => void
   /** The number of earlier writes that this write still waits for directly. */
   #awaitedWriteCount = 0
-  #laterPlaces: PlaceInWriteOrder[] | undefined
+  #placesWaitingForThis: PlaceInWriteOrder[] | undefined
   #previousPlace: PlaceInWriteOrder | undefined
   #nextPlace: PlaceInWriteOrder | undefined
   #hasEnded = false
 
   constructor(number: number, remove: () => void) {
-    this.number = number
-    this.#remove = remove
+    this.placeNumber = number
+    this.#removeFromWriteOrder = remove
   }
 
   /** Whether all earlier writes of this write's keys have ended, so that it may be sent. */
-  get isFirst(): boolean {
+  get isFirstInWriteOrder(): boolean {
     return this.#awaitedWriteCount === 0
   }
 
@@ -246,7 +247,7 @@ export class PlaceInWriteOrder {
    * The previous write of the key, if this write may be sent in the same batch. That requires that this write
    * has only one key, and waits for no other write.
    */
-  get previousWrite(): PlaceInWriteOrder | undefined {
+  get previousBatchableWrite(): PlaceInWriteOrder | undefined {
     return this.#awaitedWriteCount === 1 ? this.#previousPlace : undefined
   }
 
@@ -254,16 +255,16 @@ export class PlaceInWriteOrder {
    * The next write of the key, if it may be sent in the same batch as this write. That requires that it waits
    * for no other write.
    */
-  get nextWrite(): PlaceInWriteOrder | undefined {
-    return this.#nextPlace?.previousWrite === this ? this.#nextPlace : undefined
+  get nextBatchableWrite(): PlaceInWriteOrder | undefined {
+    return this.#nextPlace?.previousBatchableWrite === this ? this.#nextPlace : undefined
   }
 
-  waitFor(earlierPlace: PlaceInWriteOrder, { isFollower = false } = {}): void {
-    if (earlierPlace === this || earlierPlace.#laterPlaces?.at(-1) === this) return
-    earlierPlace.#laterPlaces ??= []
-    earlierPlace.#laterPlaces.push(this)
+  waitFor(earlierPlace: PlaceInWriteOrder, { mayShareBatch = false } = {}): void {
+    if (earlierPlace === this || earlierPlace.#placesWaitingForThis?.at(-1) === this) return
+    earlierPlace.#placesWaitingForThis ??= []
+    earlierPlace.#placesWaitingForThis.push(this)
     this.#awaitedWriteCount += 1
-    if (!isFollower) return
+    if (!mayShareBatch) return
     this.#previousPlace = earlierPlace
     earlierPlace.#nextPlace = this
   }
@@ -272,9 +273,9 @@ export class PlaceInWriteOrder {
   leave(): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    this.backendWrite = undefined
-    this.onFirst = undefined
-    if (!this.isFirst) return
+    this.backendCall = undefined
+    this.onFirstInWriteOrder = undefined
+    if (!this.isFirstInWriteOrder) return
     // Releasing this place also releases the aborted writes that wait behind it, and so on. That is done in a
     // loop, because a recursion over thousands of aborted writes would overflow the stack.
     const placesToRelease: PlaceInWriteOrder[] = [this]
@@ -282,52 +283,53 @@ export class PlaceInWriteOrder {
   }
 
   #release(placesToRelease: PlaceInWriteOrder[]): void {
-    this.#remove()
-    if (this.#laterPlaces === undefined) return
-    for (const laterPlace of this.#laterPlaces) {
+    this.#removeFromWriteOrder()
+    if (this.#placesWaitingForThis === undefined) return
+    for (const laterPlace of this.#placesWaitingForThis) {
       laterPlace.#awaitedWriteCount -= 1
       if (laterPlace.#previousPlace === this) laterPlace.#previousPlace = undefined
-      if (!laterPlace.isFirst) continue
+      if (!laterPlace.isFirstInWriteOrder) continue
       if (laterPlace.#hasEnded) placesToRelease.push(laterPlace)
       // The next write is notified in a microtask. This write may have been part of a batch, and the other
       // writes of that batch should get their responses first.
-      else if (laterPlace.onFirst !== undefined) queueMicrotask(() => laterPlace.onFirst?.())
+      else if (laterPlace.onFirstInWriteOrder !== undefined)
+        queueMicrotask(() => laterPlace.onFirstInWriteOrder?.())
     }
-    this.#laterPlaces = undefined
+    this.#placesWaitingForThis = undefined
     this.#nextPlace = undefined
   }
 }
 
-type OrderWaitOptions = {
+type WriteOrderWaitOptions = {
   /**
    * When the wait fails, as a value of `performance.now()`, and the timer to use for that. Without a
    * deadline, the wait has no time limit.
    */
   readonly deadline?: { readonly at: number; readonly timeouts: Timeouts }
   readonly signal: AbortSignal | undefined
-  readonly onFirst: () => void
+  readonly onFirstInWriteOrder: () => void
   /** Called with the signal's reason, or with `deadline-exceeded`. */
   readonly onFailure: (error: unknown) => void
 }
 
 /**
  * Waits until a write may be sent, which is when all earlier writes of its keys have ended. Calls either
- * `onFirst` or `onFailure`, once. After `cancel`, it calls neither.
+ * `onFirstInWriteOrder` or `onFailure`, once. After `cancel`, it calls neither.
  */
-export class OrderWait implements TimeoutHandler {
+export class WriteOrderWait implements TimeoutHandler {
   timerIndex = -1
   readonly #place: PlaceInWriteOrder
-  readonly #options: OrderWaitOptions
+  readonly #options: WriteOrderWaitOptions
   readonly #onAbort: (() => void) | undefined
 
   /** The write must still have an earlier write to wait for, and the signal must not be aborted. */
-  constructor(place: PlaceInWriteOrder, options: OrderWaitOptions) {
-    const { deadline, signal, onFirst } = options
+  constructor(place: PlaceInWriteOrder, options: WriteOrderWaitOptions) {
+    const { deadline, signal, onFirstInWriteOrder } = options
     this.#place = place
     this.#options = options
-    place.onFirst = () => {
+    place.onFirstInWriteOrder = () => {
       this.cancel()
-      onFirst()
+      onFirstInWriteOrder()
     }
     deadline?.timeouts.set(this, deadline.at, performance.now())
     if (signal === undefined) return
@@ -336,12 +338,12 @@ export class OrderWait implements TimeoutHandler {
   }
 
   onTimeout(): void {
-    this.#fail(orderTimeoutError())
+    this.#fail(writeOrderTimeoutError())
   }
 
   cancel(): void {
     const { deadline, signal } = this.#options
-    this.#place.onFirst = undefined
+    this.#place.onFirstInWriteOrder = undefined
     deadline?.timeouts.clear(this)
     if (this.#onAbort !== undefined) signal?.removeEventListener('abort', this.#onAbort)
   }
@@ -353,7 +355,7 @@ export class OrderWait implements TimeoutHandler {
 }
 
 /** The error of a write that timed out while it waited for an earlier write. */
-export function orderTimeoutError(): TrivetError {
+export function writeOrderTimeoutError(): TrivetError {
   return new TrivetError(
     'deadline-exceeded',
     'The write was not sent: it timed out behind an earlier write of the same key from this client',
@@ -366,7 +368,7 @@ export function orderTimeoutError(): TrivetError {
  * options that it is given for its requests. With other options the requests would queue behind this place,
  * and deadlock.
  */
-export async function runInWriteOrder<Options extends OrderOptions, Result>(
+export async function runInWriteOrder<Options extends WriteOrderOptions, Result>(
   place: PlaceInWriteOrder,
   options: Options,
   write: (options: Options) => Promise<Result>,
@@ -374,8 +376,11 @@ export async function runInWriteOrder<Options extends OrderOptions, Result>(
   const { signal } = options
   try {
     signal?.throwIfAborted()
-    if (!place.isFirst)
-      await new Promise<void>((onFirst, onFailure) => new OrderWait(place, { signal, onFirst, onFailure }))
+    if (!place.isFirstInWriteOrder)
+      await new Promise<void>(
+        (onFirstInWriteOrder, onFailure) =>
+          new WriteOrderWait(place, { signal, onFirstInWriteOrder, onFailure }),
+      )
     return await write(withoutWriteOrder(options))
   } finally {
     place.leave()
@@ -388,7 +393,7 @@ export async function runInWriteOrder<Options extends OrderOptions, Result>(
  * among themselves.
  */
 export function withoutWriteOrder<Options extends CallOptions>(options: Options): Options {
-  return { ...options, [orderOption]: new WriteOrder() }
+  return { ...options, [writeOrderOption]: new WriteOrder() }
 }
 
 /** Returns options that make a write use a place in the order that was reserved for it earlier. */
@@ -396,7 +401,7 @@ export function withReservedPlace<Options extends CallOptions>(
   place: PlaceInWriteOrder,
   options: Options,
 ): Options {
-  return { ...options, [orderOption]: { enter: () => place } }
+  return { ...options, [writeOrderOption]: { enter: () => place } }
 }
 
 /**
@@ -404,12 +409,15 @@ export function withReservedPlace<Options extends CallOptions>(
  * its keys, but not for other commits of `transact`. Those commits need no order, because their conditions
  * detect a conflict.
  */
-export function asContender<Options extends CallOptions>(order: WriteOrdering, options: Options): Options {
+export function withContenderWriteOrder<Options extends CallOptions>(
+  order: WriteOrdering,
+  options: Options,
+): Options {
   const asContenderTarget = (target: WriteTarget): WriteTarget =>
     target.type === 'write' || target.type === 'creator' ? { ...target, type: 'contender' } : target
   return {
     ...options,
-    [orderOption]: {
+    [writeOrderOption]: {
       enter: (writeTargets: readonly WriteTarget[]) => order.enter(writeTargets.map(asContenderTarget)),
     },
   }
@@ -417,16 +425,16 @@ export function asContender<Options extends CallOptions>(order: WriteOrdering, o
 
 /**
  * Returns the key that an operation writes, and the type of the write, which decides what it must wait for.
- * `isAlone` is true if the write cannot be sent in a batch.
+ * `isUnbatchable` is true if the write cannot be sent in a batch.
  */
 export function writeTargetOf(
   operation: SingleOperation,
-  { isAlone }: { readonly isAlone: boolean },
+  { isUnbatchable }: { readonly isUnbatchable: boolean },
 ): WriteTarget {
   const { op, store, key, ifRevision, ifAbsent } = operation
   if (op !== 'increment' || ifRevision !== undefined || ifAbsent !== undefined)
     return { type: 'write', store, key }
-  return { type: isAlone ? 'lone-increment' : 'increment', store, key }
+  return { type: isUnbatchable ? 'lone-increment' : 'increment', store, key }
 }
 
 /**

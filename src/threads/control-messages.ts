@@ -17,7 +17,7 @@ import type { Address } from './shared-port.ts'
 export type SharedServerOptions = Pick<ServiceOptions, 'limits' | 'tokens' | 'logins'> &
   Pick<
     ApiOptions,
-    'tls' | 'trustProxy' | 'origins' | 'openToLoopback' | 'mattermost' | 'closeTimeout' | 'times'
+    'tls' | 'trustProxy' | 'origins' | 'openToLoopback' | 'mattermost' | 'closeTimeoutMs' | 'clientTimeouts'
   >
 
 /** The `workerData` of a new client thread. */

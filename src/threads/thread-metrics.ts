@@ -68,10 +68,10 @@ export class ThreadMetrics {
       this.#busyTimeCounter.inc({ thread: at + 1 }, busyMs / 1000)
     const countersOfReplacedThreads = {
       metricList: await this.#registryOfReplacedThreads.getMetricsAsJSON(),
-      connections: 0,
+      connectionCount: 0,
     }
     return {
-      servers: [...this.#lastCounters.values(), countersOfReplacedThreads],
+      countersOfServers: [...this.#lastCounters.values(), countersOfReplacedThreads],
       processMetricsText: await this.#registry.metrics(),
     }
   }

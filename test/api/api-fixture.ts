@@ -60,7 +60,7 @@ export async function startApiFixture(
   const api = await createApi({
     service: createService({ node, limits, ...options }),
     logger,
-    closeTimeout: 200,
+    closeTimeoutMs: 200,
     ...options,
   })
   await api.listen({ host: '127.0.0.1', port: 0 })

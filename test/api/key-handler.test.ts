@@ -89,7 +89,7 @@ test('leaves a request whose client has disconnected out of the metrics', async 
   client.say(`GET ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`)
   await eventually(() => expect(node.barriers).toBe(1), fastPolling)
   client.close()
-  await eventually(() => expect(api.connections).toBe(0), fastPolling)
+  await eventually(() => expect(api.connectionCount).toBe(0), fastPolling)
   resolve()
   const gone = () => logger.lines.some(({ message }) => message === 'the client disconnected')
   await eventually(() => expect(gone()).toBe(true), fastPolling)

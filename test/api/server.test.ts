@@ -75,7 +75,7 @@ test('a draining server keeps serving, and tells its clients to use another node
 })
 
 test('close waits for the responses in flight, but not for idle connections or half-sent requests', async () => {
-  const { api, node, as, raw } = await startApiFixture({ closeTimeout: 10_000 })
+  const { api, node, as, raw } = await startApiFixture({ closeTimeoutMs: 10_000 })
   const { promise, resolve } = Promise.withResolvers<void>()
   const idle = await raw()
   const half = await raw()
@@ -98,7 +98,7 @@ test('close waits for the responses in flight, but not for idle connections or h
 })
 
 test('close cuts connections that outlast its timeout', async () => {
-  const { api, node, as } = await startApiFixture({ closeTimeout: 50 })
+  const { api, node, as } = await startApiFixture({ closeTimeoutMs: 50 })
   node.faults = { barrier: new Promise(() => undefined) }
   const read = as('GET', path).catch((error: unknown) => error)
   await eventually(() => expect(node.barriers).toBe(1), fastPolling)

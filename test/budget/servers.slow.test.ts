@@ -25,7 +25,7 @@ const value = Buffer.alloc(99_999, 'abc')
 const base64 = value.toString('base64')
 
 type Options = Pick<BudgetOptions, 'limits'> &
-  Pick<ApiOptions, 'times' | 'tls'> &
+  Pick<ApiOptions, 'clientTimeouts' | 'tls'> &
   Pick<RedisOptions, 'authTimeoutMs'> & { readonly usesClientThread?: boolean }
 
 async function serve({ limits = {}, usesClientThread = true, ...more }: Options = {}) {
@@ -41,7 +41,7 @@ async function serve({ limits = {}, usesClientThread = true, ...more }: Options 
     limits: { keyBytes: 4096, valueBytes: 4 * MiB },
   }
   const service = createService(options)
-  const api = await createApi({ ...options, service, closeTimeout: 0 })
+  const api = await createApi({ ...options, service, closeTimeoutMs: 0 })
   const server = await RedisServer.create({ ...options, service })
   for (const one of [api, server]) await one.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(async () => {
@@ -451,7 +451,7 @@ describe('a connection without a token', () => {
   })
 
   test('closes a connection that has not authenticated by its deadline', async () => {
-    const { raw } = await serve({ authTimeoutMs: 1, times: { token: 0 } })
+    const { raw } = await serve({ authTimeoutMs: 1, clientTimeouts: { authenticationMs: 0 } })
     const redis = await raw('redis')
     const http = await raw('http', `GET ${keys}/k HTTP/1.1\r\nHost: x\r\n\r\n`)
     for (const client of [redis, http]) await client.until(hasEnded)

@@ -121,7 +121,7 @@ it('the SDK strips a line ending from a token, and rejects a token that a header
           return new Response('hello', { headers: { ETag: '"1"' } })
         },
       },
-      { fewWrites: true },
+      { usesIdempotencyKeysInsteadOfSession: true },
     )
     return client.store('default').getText('k')
   }

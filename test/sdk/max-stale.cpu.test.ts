@@ -142,13 +142,13 @@ describe('a read that accepts data up to maxStale old', () => {
       const cache = new SharedCache({ store, maxStale: '1s' })
       const freshness = async (key: string) => {
         const entry = await cache.read(key)
-        return entry && cache.tags.freshnessOf(['tag'], entry.since)
+        return entry && cache.tagInvalidations.freshnessOf(['tag'], entry.since)
       }
       // The caches of a process share the time of their last outage. An outage from an earlier test must be
       // older than `maxStale`.
       await cache.syncTags()
       await cluster.advance('2s')
-      await cache.write('data', { since: Date.now() }, { expire: undefined, usesCachedEntries: false })
+      await cache.write('data', { since: Date.now() }, { expireSeconds: undefined, usesCachedEntries: false })
       await cache.syncTags()
       cutOff()
       await new SharedCache({ store: writer }).revalidate(['tag'], undefined)
@@ -158,7 +158,7 @@ describe('a read that accepts data up to maxStale old', () => {
       expect(Date.now() - since).toBeLessThan(100)
       cluster.heal()
       await cluster.advance('1s')
-      await cache.write('page', { since }, { expire: undefined, usesCachedEntries: true })
+      await cache.write('page', { since }, { expireSeconds: undefined, usesCachedEntries: true })
       expect(await freshness('page')).toBe('expired')
     }))
 
@@ -177,7 +177,7 @@ describe('a read that accepts data up to maxStale old', () => {
       const { store } = await setUp(cluster)
       const cache = new SharedCache({ store })
       await cache.read('page')
-      await cache.write('page', { since: Date.now() }, { expire: undefined, usesCachedEntries: true })
+      await cache.write('page', { since: Date.now() }, { expireSeconds: undefined, usesCachedEntries: true })
       expect(await store.exists('next/page')).toBe(true)
     })
   })

@@ -257,7 +257,7 @@ describe('keys', () => {
     for (const [text, error] of lines) {
       const client = connectRemote(
         { endpoints: [server.url], token: 'secret', fetch: async () => new Response(text) },
-        { fewWrites: false },
+        { usesIdempotencyKeysInsteadOfSession: false },
       )
       const seen: string[] = []
       const reading = (async () => {

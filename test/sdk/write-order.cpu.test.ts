@@ -374,8 +374,8 @@ describe('under random faults (rule 18)', () => {
     const bug = mutantOf(
       'gives up its place at a retry',
       'sdk/transport/requester.ts',
-      "    call.currentStep = 'waiting'\n",
-      "    call.currentStep = 'waiting'\n    if (call.failuresByEndpoint !== undefined) call.place?.leave()\n",
+      "    call.currentAttemptOrWait = 'waiting'\n",
+      "    call.currentAttemptOrWait = 'waiting'\n    if (call.failuresByEndpoint !== undefined) call.writeOrderPlace?.leave()\n",
     )
     const read = (file: string) => readFileSync(new URL(`../../src/${file}`, import.meta.url), 'utf8')
     const orderJob: OrderJob = { seeds: 20, edited: edited(bug, read) }

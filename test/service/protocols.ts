@@ -5,7 +5,7 @@ import { Redis } from 'ioredis'
 import { NodeBackend } from '../../src/embedded/node-backend.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { connect, type Store } from '../../src/sdk/index.ts'
-import { Scope } from '../../src/sdk/scope.ts'
+import { LifecycleScope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
 import type { Service } from '../../src/service/service.ts'
 import { ask } from '../support/http-client.ts'
@@ -97,7 +97,7 @@ export function embeddedStore(
   return new StoreHandle(
     store,
     new NodeBackend(service, { tokenName: as, callTimeoutMs: 30_000 }),
-    new Scope(),
+    new LifecycleScope(),
   )
 }
 

@@ -50,7 +50,7 @@ beforeAll(async () => {
     node,
     threadCount: 2,
     logger: listeningLogger(),
-    serverOptions: { limits, closeTimeout: 200 },
+    serverOptions: { limits, closeTimeoutMs: 200 },
   })
   cleanup.defer(() => threads.close())
   const host = '127.0.0.1'

@@ -33,7 +33,10 @@ export class FakeApi {
   private constructor(node: FakeNode, api: Api) {
     this.node = node
     this.#api = api
-    this.client = connectRemote({ endpoints: [this.url], token: 'secret' }, { fewWrites: true })
+    this.client = connectRemote(
+      { endpoints: [this.url], token: 'secret' },
+      { usesIdempotencyKeysInsteadOfSession: true },
+    )
     this.store = this.client.store('default')
   }
 
@@ -50,7 +53,7 @@ export class FakeApi {
     const api = await createApi({
       service: createService({ node, limits }),
       logger: listeningLogger(),
-      closeTimeout: 1,
+      closeTimeoutMs: 1,
     })
     await api.listen({ host: '127.0.0.1', port: 0 })
     return new FakeApi(node, api)

@@ -20,7 +20,7 @@ export async function startRestCluster(
   const cluster = await SimulatedCluster.start(rest)
   const limits = { keyBytes: 4096, valueBytes: rest.bootstrapRecord?.valueBytes ?? 1024 }
   // One client thread per node is enough, because the requests are spread over the nodes.
-  const serving = { limits, closeTimeout: 200, threads: Math.min(1, defaultThreads), ...settings }
+  const serving = { limits, closeTimeoutMs: 200, threads: Math.min(1, defaultThreads), ...settings }
   const apis = await Promise.all(cluster.ids.map((id) => serveRest(cluster.node(id), serving)))
   let nextIndex = 0
   return {

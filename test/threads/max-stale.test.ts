@@ -2,7 +2,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { NodeBackend } from '../../src/embedded/node-backend.ts'
-import { Scope } from '../../src/sdk/scope.ts'
+import { LifecycleScope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
 import { createService } from '../../src/service/service.ts'
 import { serveOverPort } from '../support/node-over-port.ts'
@@ -39,7 +39,7 @@ it('a partitioned node serves a stale read only if its data is as recent as the 
     new StoreHandle(
       'default',
       new NodeBackend(service, { tokenName: 'admin', callTimeoutMs: timeoutMs }),
-      new Scope(),
+      new LifecycleScope(),
       hourMs,
     )
   const store = open(30_000)

@@ -24,7 +24,7 @@ async function setUp() {
   const api = await createApi({
     service: createService({ node: remote, limits: { keyBytes: 4096, valueBytes: 1024 } }),
     logger: listeningLogger(),
-    closeTimeout: 200,
+    closeTimeoutMs: 200,
   })
   await api.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(async () => {

@@ -18,7 +18,7 @@ async function serve(count: number, redis?: { readonly host: string; readonly po
     node,
     threadCount: count,
     logger,
-    serverOptions: { limits, closeTimeout: 200 },
+    serverOptions: { limits, closeTimeoutMs: 200 },
   })
   onTestFinished(async () => {
     await threads.close()

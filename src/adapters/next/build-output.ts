@@ -32,7 +32,7 @@ export type BuildOutput = {
   /**
    * Whether this version of Next.js reads a page's revalidation time from `cacheControl` in the cached entry.
    */
-  readonly readsCacheControl: boolean
+  readonly nextUsesEntryCacheControl: boolean
   /**
    * The class with which Next.js itself reads prerendered pages. The adapter uses it because the layout of
    * the files changes between versions.
@@ -40,7 +40,7 @@ export type BuildOutput = {
   readonly FileCache?: FileSystemCache
 }
 
-const placeholderBuild: BuildOutput = { id: 'dev', readsCacheControl: true }
+const placeholderBuild: BuildOutput = { id: 'dev', nextUsesEntryCacheControl: true }
 
 /** Finds the build on this server. Calls `report` if the prerendered pages cannot be read. */
 export function openBuildOutput(
@@ -71,11 +71,11 @@ export function openBuildOutput(
     const FileCache: FileSystemCache = requireFromApp(
       'next/dist/server/lib/incremental-cache/file-system-cache.js',
     ).default
-    return { id, readsCacheControl: major > 16 || minor >= 5, FileCache }
+    return { id, nextUsesEntryCacheControl: major > 16 || minor >= 5, FileCache }
   } catch (cause) {
     reportError(
       new Error('Cannot load the file cache of Next.js, so prerendered pages are rendered again', { cause }),
     )
-    return { id, readsCacheControl: false }
+    return { id, nextUsesEntryCacheControl: false }
   }
 }

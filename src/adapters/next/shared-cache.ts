@@ -54,14 +54,14 @@ type LocalCopy = WithStartTime & {
    * - `provisional`: the entry was computed during an outage, from cached data that may have been revalidated
    *   elsewhere. It is never sent, and is served only until the outage ends.
    */
-  state: 'shared' | 'unsent' | 'local' | 'provisional'
+  clusterWriteState: 'shared' | 'unsent' | 'local' | 'provisional'
 }
 
 /**
  * `expire` is the entry's TTL in seconds. `usesCachedEntries` says whether the entry may have been computed
  * from other cached entries.
  */
-type WriteOptions = { readonly expire: number | undefined; readonly usesCachedEntries: boolean }
+type WriteOptions = { readonly expireSeconds: number | undefined; readonly usesCachedEntries: boolean }
 
 /**
  * The last time at which any cache of this process could not reach the cluster. All caches share this
@@ -87,22 +87,22 @@ const entryPrefixes = ['image/', 'use/', 'page/']
 const codec = new Packr({ useRecords: true })
 
 export class SharedCache<Entry extends WithStartTime> {
-  readonly tags: TagInvalidations
-  readonly ttl: number
+  readonly tagInvalidations: TagInvalidations
+  readonly entryTtlMs: number
   readonly #store: Store
   readonly #prefix: string
-  readonly #timeoutMs: number
+  readonly #clusterCallTimeoutMs: number
   readonly #maxStaleMs: number
   readonly #onError: (error: unknown) => void
   readonly #localCopies: LocalCopyCache
   readonly #breaker = new CircuitBreaker(() =>
-    withTimeout(probeTimeoutMs, (signal) => this.tags.syncMirror(signal)),
+    withTimeout(probeTimeoutMs, (signal) => this.tagInvalidations.syncMirror(signal)),
   )
   /**
    * True during `next build`. A build does not use the cluster, because it must not prerender pages from the
    * cache of the running release.
    */
-  readonly #isBuilding = process.env['NEXT_PHASE'] === 'phase-production-build'
+  readonly #isDuringNextBuild = process.env['NEXT_PHASE'] === 'phase-production-build'
 
   constructor(options: NextCacheOptions) {
     const {
@@ -112,16 +112,16 @@ export class SharedCache<Entry extends WithStartTime> {
       timeout = '1s',
       memoryBytes = 32 * 2 ** 20,
     } = options
-    this.tags = new TagInvalidations({
+    this.tagInvalidations = new TagInvalidations({
       store,
       prefix: `${prefix}tag/`,
-      ttl,
+      entryTtlMs: ttl,
       evictEntries: () => this.#evictEntries(),
     })
-    this.ttl = ttl
+    this.entryTtlMs = ttl
     this.#store = store
     this.#prefix = prefix
-    this.#timeoutMs = toMilliseconds(timeout, 'timeout')
+    this.#clusterCallTimeoutMs = toMilliseconds(timeout, 'timeout')
     this.#maxStaleMs = maxStaleOf(options)
     this.#onError = options.onError ?? logError
     this.#localCopies = new LocalCopyCache(memoryBytes)
@@ -132,11 +132,11 @@ export class SharedCache<Entry extends WithStartTime> {
    * rejects.
    */
   async read(key: string): Promise<Entry | undefined> {
-    const wasShared = this.#localCopies.get(key)?.state === 'shared'
+    const wasShared = this.#localCopies.get(key)?.clusterWriteState === 'shared'
     const clusterEntry = await this.#tryCluster(async (signal) => {
       const [storedEntry] = await Promise.all([
         this.#store.getEntry(this.#prefix + key, { signal, maxStale: this.#maxStaleMs }),
-        this.tags.syncMirror(signal, this.#maxStaleMs),
+        this.tagInvalidations.syncMirror(signal, this.#maxStaleMs),
       ])
       return storedEntry === undefined
         ? 'missing'
@@ -146,10 +146,10 @@ export class SharedCache<Entry extends WithStartTime> {
     if (clusterEntry === undefined) return copy && this.#decode(copy.bytes)
     if (
       copy !== undefined &&
-      copy.state !== 'provisional' &&
+      copy.clusterWriteState !== 'provisional' &&
       (clusterEntry === 'missing' ? !wasShared : copy.since > clusterEntry.entry.since)
     ) {
-      if (copy.state === 'unsent') void this.#sendLocalCopy(key, copy)
+      if (copy.clusterWriteState === 'unsent') void this.#sendLocalCopy(key, copy)
       return this.#decode(copy.bytes)
     }
     this.#localCopies.delete(key)
@@ -159,7 +159,7 @@ export class SharedCache<Entry extends WithStartTime> {
       since: clusterEntry.entry.since,
       bytes: clusterEntry.value,
       expires,
-      state: 'shared',
+      clusterWriteState: 'shared',
     })
     return clusterEntry.entry
   }
@@ -168,7 +168,7 @@ export class SharedCache<Entry extends WithStartTime> {
   async write(
     key: string,
     entry: Entry,
-    { expire = Number.POSITIVE_INFINITY, usesCachedEntries }: WriteOptions,
+    { expireSeconds = Number.POSITIVE_INFINITY, usesCachedEntries }: WriteOptions,
   ): Promise<void> {
     // An entry is only as fresh as the cached entries from which it was computed. Those entries may have
     // missed the revalidations of the last `maxStale`. So the start time moves back by `maxStale`, which
@@ -180,15 +180,15 @@ export class SharedCache<Entry extends WithStartTime> {
       // The entry's TTL counts from the start of its computation, and not from now. A revalidation is
       // remembered for the same TTL. So the entry expires before any revalidation that applies to it is
       // forgotten.
-      expires: Math.min(since + this.ttl, Date.now() + expire * 1000),
-      state: usesCachedEntries && since <= lastOutageAt ? 'provisional' : 'unsent',
+      expires: Math.min(since + this.entryTtlMs, Date.now() + expireSeconds * 1000),
+      clusterWriteState: usesCachedEntries && since <= lastOutageAt ? 'provisional' : 'unsent',
     }
     this.#localCopies.set(key, copy)
-    if (copy.state === 'unsent') await this.#sendLocalCopy(key, copy)
+    if (copy.clusterWriteState === 'unsent') await this.#sendLocalCopy(key, copy)
   }
 
   async syncTags(): Promise<void> {
-    await this.#tryCluster((signal) => this.tags.syncMirror(signal, this.#maxStaleMs))
+    await this.#tryCluster((signal) => this.tagInvalidations.syncMirror(signal, this.#maxStaleMs))
   }
 
   /**
@@ -197,7 +197,7 @@ export class SharedCache<Entry extends WithStartTime> {
    */
   async revalidate(tags: readonly string[], durations: RevalidationDurations | undefined): Promise<void> {
     let refusal: unknown
-    const revalidationSent = this.tags.revalidate(tags, durations).catch((error: unknown) => {
+    const revalidationSent = this.tagInvalidations.revalidate(tags, durations).catch((error: unknown) => {
       refusal = error
       this.reportError(error)
     })
@@ -240,12 +240,12 @@ export class SharedCache<Entry extends WithStartTime> {
 
   async #sendLocalCopy(key: string, copy: LocalCopy): Promise<void> {
     await this.#tryCluster(async (signal) => {
-      copy.state = 'local'
+      copy.clusterWriteState = 'local'
       try {
         await this.#writeWithEviction(this.#prefix + key, copy, signal)
-        copy.state = 'shared'
+        copy.clusterWriteState = 'shared'
       } catch (error) {
-        if (isTransient(error)) copy.state = 'unsent'
+        if (isTransient(error)) copy.clusterWriteState = 'unsent'
         throw error
       }
     })
@@ -258,12 +258,12 @@ export class SharedCache<Entry extends WithStartTime> {
   async #tryCluster<const Result>(
     call: (signal: AbortSignal) => Promise<Result>,
   ): Promise<Result | undefined> {
-    if (this.#isBuilding) return undefined
+    if (this.#isDuringNextBuild) return undefined
     // If the system clock was set back, `lastOutageAt` lies in the future. New pages would then count as
     // computed during an outage, and would not be shared. So `lastOutageAt` is capped at the current time.
     lastOutageAt = Math.min(lastOutageAt, Date.now())
     try {
-      return await this.#breaker.run(() => withTimeout(this.#timeoutMs, call))
+      return await this.#breaker.run(() => withTimeout(this.#clusterCallTimeoutMs, call))
     } catch (error) {
       if (isTransient(error)) lastOutageAt = Date.now()
       if (!(error instanceof CircuitOpenError)) this.reportError(error)

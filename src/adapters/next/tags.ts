@@ -25,7 +25,7 @@ type TagInvalidationsOptions = {
   readonly store: Store
   readonly prefix: string
   /** The longest time for which an entry is kept, in milliseconds. Invalidations are kept equally long. */
-  readonly ttl: number
+  readonly entryTtlMs: number
   /** Deletes some entries of the cache to free space. Resolves with false if the cache is empty. */
   readonly evictEntries: () => Promise<boolean>
 }
@@ -71,7 +71,7 @@ export class TagInvalidations {
    * The running watch. The mirror has all invalidations up to the watch's `revision`, which is -1 while the
    * watch still loads the existing invalidations.
    */
-  #watch: WatchProgress | undefined
+  #watchProgress: WatchProgress | undefined
   #wasLoaded = false
 
   constructor(options: TagInvalidationsOptions) {
@@ -93,7 +93,7 @@ export class TagInvalidations {
   async syncMirror(signal?: AbortSignal, maxStale = 0): Promise<void> {
     const { store, prefix } = this.#options
     const versionEntry = await store.getEntry(prefix + versionKeyName, { signal, maxStale })
-    const watch = this.#watch ?? this.#startWatch()
+    const watch = this.#watchProgress ?? this.#startWatch()
     while (watch.revision < (versionEntry?.revision ?? 0)) {
       if ('failure' in watch) throw watch.failure
       await sleep(2, signal)
@@ -103,10 +103,12 @@ export class TagInvalidations {
   /**
    * Returns the freshness of an entry that has these tags, and whose computation began at the time `since`.
    */
-  freshnessOf(tags: readonly string[], since: number): Freshness {
-    if (since < this.expirationTimeOf(tags)) return 'expired'
+  freshnessOf(tags: readonly string[], computationStartedAt: number): Freshness {
+    if (computationStartedAt < this.expirationTimeOf(tags)) return 'expired'
     const names = [allStaleRecordName, ...tags.map((tag) => invalidationNameOf('stale', tag))]
-    return names.some((name) => since < (this.#latestInvalidation(name)?.at ?? 0)) ? 'stale' : 'fresh'
+    return names.some((name) => computationStartedAt < (this.#latestInvalidation(name)?.at ?? 0))
+      ? 'stale'
+      : 'fresh'
   }
 
   /**
@@ -184,7 +186,7 @@ export class TagInvalidations {
   async #writeInvalidations(
     requestedInvalidations: readonly (readonly [name: string, invalidation: Invalidation])[],
   ): Promise<void> {
-    const { store, prefix, ttl, evictEntries } = this.#options
+    const { store, prefix, entryTtlMs, evictEntries } = this.#options
     let invalidations = requestedInvalidations
     let isStoreFull = false
     for (;;) {
@@ -198,7 +200,7 @@ export class TagInvalidations {
         const entries = [...invalidations, [versionKeyName, {}] as const].map(([name, invalidation]) => ({
           key: prefix + name,
           value: JSON.stringify({ ...invalidation, at }),
-          ...expiringIn(ttl),
+          ...expiringIn(entryTtlMs),
         }))
         await store.setMany(entries)
         // Add the invalidations to the mirror now, because an outage may begin before the watch reports this
@@ -224,10 +226,10 @@ export class TagInvalidations {
         watch.revision = this.#applyWatchEvent(event) ?? watch.revision
       }
     }
-    this.#watch = watch
+    this.#watchProgress = watch
     consumeEvents().catch((error: unknown) => {
       watch.failure = error
-      this.#watch = undefined
+      this.#watchProgress = undefined
     })
     return watch
   }
@@ -245,7 +247,7 @@ export class TagInvalidations {
       // The watch starts again with all current invalidations. The mirror keeps its unexpired invalidations
       // instead of being cleared, because a cluster that was restored from a backup may have lost them.
       for (const [name, { at }] of this.#mirroredInvalidations)
-        if (at + this.#options.ttl < Date.now()) this.#mirroredInvalidations.delete(name)
+        if (at + this.#options.entryTtlMs < Date.now()) this.#mirroredInvalidations.delete(name)
       return -1
     }
     const name = event.key.slice(this.#options.prefix.length)
@@ -261,7 +263,7 @@ export class TagInvalidations {
     // An invalidation that disappears long before its expiry was deleted by another server to free space.
     // That server writes the invalidation for all entries next. This server applies that invalidation at
     // once, so that it serves no outdated entry in between.
-    if (name !== allExpiredRecordName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
+    if (name !== allExpiredRecordName && at + this.#options.entryTtlMs > Date.now() + maxClockSkewMs)
       this.#addToMirror(allExpiredRecordName, { at })
   }
 }

@@ -35,7 +35,7 @@ export class MsgpackToJson {
   }
 
   /** The JSON text that has been written so far. */
-  get text(): Buffer {
+  get jsonBytes(): Buffer {
     return this.#output.subarray(0, this.#outputLength)
   }
 

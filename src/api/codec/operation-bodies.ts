@@ -138,7 +138,7 @@ async function jsonTextOf(bytes: Buffer, start: number): Promise<JsonTextOrError
   const converter = new MsgpackToJson(bytes, start)
   try {
     while (!converter.convertMore(bodySliceBytes)) await yieldInQueue()
-    return converter.text
+    return converter.jsonBytes
   } catch (error) {
     if (!(error instanceof UnrepresentableError)) throw error
     const detail = `json holds ${error.message}, which JSON cannot represent`

@@ -14,25 +14,25 @@ const percentByte = 0x25
  * any other target. The target need not begin with its path, because proxies may send an absolute URL (RFC
  * 9112, 3.2.2).
  */
-function keyOffsetIn(target: string): number {
-  const pathIndex = pathOffsetIn(target)
-  if (!target.startsWith('/v1/stores/', pathIndex)) return -1
-  const queryIndex = target.indexOf('?', pathIndex)
+function keyOffsetIn(requestTarget: string): number {
+  const pathIndex = pathOffsetIn(requestTarget)
+  if (!requestTarget.startsWith('/v1/stores/', pathIndex)) return -1
+  const queryIndex = requestTarget.indexOf('?', pathIndex)
   const storeStart = pathIndex + '/v1/stores/'.length
-  const storeEnd = target.indexOf('/', storeStart)
+  const storeEnd = requestTarget.indexOf('/', storeStart)
   if (
     storeEnd <= storeStart ||
     (queryIndex !== -1 && queryIndex < storeEnd) ||
-    !target.startsWith('/keys/', storeEnd)
+    !requestTarget.startsWith('/keys/', storeEnd)
   )
     return -1
   return storeEnd + '/keys/'.length
 }
 
 /** Returns the offset at which the path begins in a request target, which may be an absolute URL. */
-export function pathOffsetIn(target: string): number {
-  if (target.charCodeAt(0) === slashByte) return 0
-  return /^https?:\/\/[^/?#]*/i.exec(target)?.[0].length ?? 0
+export function pathOffsetIn(requestTarget: string): number {
+  if (requestTarget.charCodeAt(0) === slashByte) return 0
+  return /^https?:\/\/[^/?#]*/i.exec(requestTarget)?.[0].length ?? 0
 }
 
 /**
@@ -42,14 +42,14 @@ export function pathOffsetIn(target: string): number {
 export type KeyUrl = { readonly store: string; readonly query: string }
 
 /** Splits a request target into store and query. Returns undefined if the target names no key. */
-export function parseKeyUrl(target: string): KeyUrl | undefined {
-  const start = keyOffsetIn(target)
+export function parseKeyUrl(requestTarget: string): KeyUrl | undefined {
+  const start = keyOffsetIn(requestTarget)
   if (start === -1) return undefined
-  const storeStart = pathOffsetIn(target) + '/v1/stores/'.length
-  const queryIndex = target.indexOf('?', start)
+  const storeStart = pathOffsetIn(requestTarget) + '/v1/stores/'.length
+  const queryIndex = requestTarget.indexOf('?', start)
   return {
-    store: target.slice(storeStart, start - '/keys/'.length),
-    query: queryIndex === -1 ? '' : target.slice(queryIndex + 1),
+    store: requestTarget.slice(storeStart, start - '/keys/'.length),
+    query: queryIndex === -1 ? '' : requestTarget.slice(queryIndex + 1),
   }
 }
 
@@ -69,14 +69,14 @@ const pathActions = Object.keys(operations).filter((type) => !operationsWithoutP
  * some valid keys, such as a key of 4,096 bytes, or a key with `%2F`. `encodedKeyOf` later finds the key in
  * the original URL.
  */
-export function urlForRouter(method: string, target: string): string {
-  const start = keyOffsetIn(target)
-  if (start === -1) return target.slice(pathOffsetIn(target))
-  const queryIndex = target.indexOf('?', start)
-  const end = queryIndex === -1 ? target.length : queryIndex
-  const action = pathActionOf(method, target, { start, end })
-  const path = target.slice(pathOffsetIn(target), start) + keyPlaceholder
-  return `${path}${action === undefined ? '' : `/${action}`}${target.slice(end)}`
+export function urlForRouter(method: string, requestTarget: string): string {
+  const start = keyOffsetIn(requestTarget)
+  if (start === -1) return requestTarget.slice(pathOffsetIn(requestTarget))
+  const queryIndex = requestTarget.indexOf('?', start)
+  const end = queryIndex === -1 ? requestTarget.length : queryIndex
+  const action = pathActionOf(method, requestTarget, { start, end })
+  const path = requestTarget.slice(pathOffsetIn(requestTarget), start) + keyPlaceholder
+  return `${path}${action === undefined ? '' : `/${action}`}${requestTarget.slice(end)}`
 }
 
 /**
@@ -91,14 +91,14 @@ export function routeTemplateOf(pattern: string): string {
  * Returns the key of a request target as it was sent, still percent-encoded, or undefined if the target names
  * no key.
  */
-export function encodedKeyOf(method: string, target: string): string | undefined {
-  const start = keyOffsetIn(target)
+export function encodedKeyOf(method: string, requestTarget: string): string | undefined {
+  const start = keyOffsetIn(requestTarget)
   if (start === -1) return undefined
-  const queryIndex = target.indexOf('?', start)
-  const end = queryIndex === -1 ? target.length : queryIndex
-  const action = pathActionOf(method, target, { start, end })
-  if (action === undefined) return target.slice(start, end)
-  const key = target.slice(start, end - action.length)
+  const queryIndex = requestTarget.indexOf('?', start)
+  const end = queryIndex === -1 ? requestTarget.length : queryIndex
+  const action = pathActionOf(method, requestTarget, { start, end })
+  if (action === undefined) return requestTarget.slice(start, end)
+  const key = requestTarget.slice(start, end - action.length)
   // Removes the slash or `%2F` between the key and the action, such as `increment`. There is no slash to
   // remove if the action directly follows `/keys/`.
   return key.replace(/(?:\/|%2f)$/i, '')
@@ -110,17 +110,17 @@ export function encodedKeyOf(method: string, target: string): string | undefined
  */
 function pathActionOf(
   method: string,
-  target: string,
+  requestTarget: string,
   keyRange: { readonly start: number; readonly end: number },
 ): string | undefined {
   if (method !== 'POST') return undefined
   return pathActions.find((action) => {
     const actionOffset = keyRange.end - action.length
-    if (actionOffset < keyRange.start || !target.startsWith(action, actionOffset)) return false
+    if (actionOffset < keyRange.start || !requestTarget.startsWith(action, actionOffset)) return false
     return (
       actionOffset === keyRange.start ||
-      target[actionOffset - 1] === '/' ||
-      /%2f$/i.test(target.slice(actionOffset - 3, actionOffset))
+      requestTarget[actionOffset - 1] === '/' ||
+      /%2f$/i.test(requestTarget.slice(actionOffset - 3, actionOffset))
     )
   })
 }

@@ -28,17 +28,17 @@ const emptyBody = new Uint8Array(0)
 
 /** The largest size of a body in bytes, and the error code for a larger body. */
 export type BodyLimit = {
-  readonly code: 'value-too-large' | 'request-too-large'
-  readonly bytes: number
+  readonly errorCode: 'value-too-large' | 'request-too-large'
+  readonly maxBytes: number
   /** The memory that the decoded body takes, as a multiple of its size. Default: 1. */
-  readonly weight?: number
+  readonly memoryPerBodyByte?: number
 }
 
 export class BodyReader {
-  readonly #pool: Pool
+  readonly #memoryPool: Pool
 
   constructor(pool: Pool) {
-    this.#pool = pool
+    this.#memoryPool = pool
   }
 
   /**
@@ -51,12 +51,13 @@ export class BodyReader {
     const { message } = exchange
     const declaredBytes = checkDeclaredLength(message, limit)
     if (declaredBytes === 0) return emptyBody
-    const { weight = 1 } = limit
-    const needsNoReservation = (declaredBytes ?? limit.bytes) * weight <= this.#pool.limits.free
-    const reservation = needsNoReservation ? undefined : reservationFor(this.#pool, exchange, owner)
+    const { memoryPerBodyByte = 1 } = limit
+    const needsNoReservation =
+      (declaredBytes ?? limit.maxBytes) * memoryPerBodyByte <= this.#memoryPool.limits.free
+    const reservation = needsNoReservation ? undefined : reservationFor(this.#memoryPool, exchange, owner)
     try {
       if (reservation !== undefined)
-        await reservation.resize((declaredBytes ?? 0) * weight, memoryWaitOptionsForWrite(owner))
+        await reservation.resize((declaredBytes ?? 0) * memoryPerBodyByte, memoryWaitOptionsForWrite(owner))
       if (message instanceof FastRequest) return message.body
       sendContinueIfExpected(message)
       return await collectBody(message, { limit, reservation, owner })
@@ -73,7 +74,7 @@ export class BodyReader {
  */
 export function checkDeclaredLength(message: AnyRequest, limit: BodyLimit): number | undefined {
   const declaredBytes = declaredLength(message)
-  if (declaredBytes !== undefined && declaredBytes > limit.bytes) throw tooLargeError(limit, declaredBytes)
+  if (declaredBytes !== undefined && declaredBytes > limit.maxBytes) throw tooLargeError(limit, declaredBytes)
   return declaredBytes
 }
 
@@ -99,13 +100,13 @@ function collectBody(
   let receivedBytes = 0
   const onData = (chunk: Buffer): void => {
     const endOffset = receivedBytes + chunk.length
-    if (endOffset > limit.bytes) stopReading(tooLargeError(limit, undefined))
+    if (endOffset > limit.maxBytes) stopReading(tooLargeError(limit, undefined))
     else if (chunk.length === declaredBytes) {
       body = chunk
       receivedBytes = endOffset
     } else if (
       endOffset <= body.length ||
-      tryGrowBuffer(declaredBytes ?? Math.min(2 * endOffset, limit.bytes), chunk)
+      tryGrowBuffer(declaredBytes ?? Math.min(2 * endOffset, limit.maxBytes), chunk)
     ) {
       body.set(chunk, receivedBytes)
       receivedBytes = endOffset
@@ -116,7 +117,7 @@ function collectBody(
    * pauses the request. The request delivers the same chunk again once the memory is reserved.
    */
   const tryGrowBuffer = (newSizeBytes: number, chunk: Buffer): boolean => {
-    const reservedBytes = newSizeBytes * (limit.weight ?? 1)
+    const reservedBytes = newSizeBytes * (limit.memoryPerBodyByte ?? 1)
     if (reservation?.tryResize(reservedBytes) === false) {
       message.pause().unshift(chunk)
       reservation
@@ -148,9 +149,10 @@ function collectBody(
 }
 
 function tooLargeError(limit: BodyLimit, actualBytes: number | undefined): TrivetError {
-  if (limit.code === 'value-too-large') return valueTooLarge({ limit: limit.bytes, actual: actualBytes })
-  return new TrivetError(limit.code, `The request body must have at most ${limit.bytes} bytes`, {
-    limit: limit.bytes,
+  if (limit.errorCode === 'value-too-large')
+    return valueTooLarge({ limit: limit.maxBytes, actual: actualBytes })
+  return new TrivetError(limit.errorCode, `The request body must have at most ${limit.maxBytes} bytes`, {
+    limit: limit.maxBytes,
     actual: actualBytes,
   })
 }

@@ -31,14 +31,14 @@ type TrackedConnection = {
    * The open requests in the order of their arrival, because pipelined requests must get their responses in
    * that order.
    */
-  readonly exchanges: Exchange[]
+  readonly openExchanges: Exchange[]
   /** The number of requests that wait for the response to an earlier request. */
   waitingRequestCount: number
   /**
    * True once the server has decided to refuse the connection's last request and close. Further malformed
    * bytes are then ignored.
    */
-  isEnding: boolean
+  isClosingAfterRefusal: boolean
   /** Whether the fast path is serving a request, which `node:http` does not know about. */
   readonly isFastPathBusy: () => boolean
 }
@@ -79,9 +79,9 @@ export class Connections {
     const connection: TrackedConnection = {
       client,
       disconnectAborter,
-      exchanges: [],
+      openExchanges: [],
       waitingRequestCount: 0,
-      isEnding: false,
+      isClosingAfterRefusal: false,
       isFastPathBusy,
     }
     this.#sockets.set(socket, connection)
@@ -93,13 +93,13 @@ export class Connections {
 
   /** Records that `node:http` has begun a request on its socket. */
   addRequest(message: IncomingMessage, response: ServerResponse): void {
-    const exchanges = this.#sockets.get(message.socket)?.exchanges
-    if (exchanges === undefined) return
+    const openExchanges = this.#sockets.get(message.socket)?.openExchanges
+    if (openExchanges === undefined) return
     const exchange = { message, response }
-    exchanges.push(exchange)
+    openExchanges.push(exchange)
     // The request is removed as soon as it ends, because an idle connection would otherwise keep the request
     // and its response in memory.
-    response.once('close', () => exchanges.splice(exchanges.indexOf(exchange), 1))
+    response.once('close', () => openExchanges.splice(openExchanges.indexOf(exchange), 1))
   }
 
   /**
@@ -110,7 +110,7 @@ export class Connections {
   afterEarlierRequests(message: IncomingMessage, handleRequest: () => void): void {
     const { socket } = message
     const connection = this.#sockets.get(socket)
-    const previousResponse = connection?.exchanges.at(-2)?.response
+    const previousResponse = connection?.openExchanges.at(-2)?.response
     if (connection === undefined || previousResponse === undefined || previousResponse.writableFinished) {
       handleRequest()
       return
@@ -146,7 +146,9 @@ export class Connections {
 
   /** Whether any request that `node:http` has read from the socket still lacks its complete response. */
   isResponding(socket: Duplex): boolean {
-    return this.#sockets.get(socket)?.exchanges.some(({ response }) => !response.writableFinished) === true
+    return (
+      this.#sockets.get(socket)?.openExchanges.some(({ response }) => !response.writableFinished) === true
+    )
   }
 
   /** Returns a signal that aborts when the request's client disconnects. */
@@ -174,9 +176,9 @@ export class Connections {
       socket.destroy()
       return
     }
-    if (connection.isEnding) return
-    connection.isEnding = true
-    const unansweredExchanges = connection.exchanges.filter(({ response }) => !response.writableEnded)
+    if (connection.isClosingAfterRefusal) return
+    connection.isClosingAfterRefusal = true
+    const unansweredExchanges = connection.openExchanges.filter(({ response }) => !response.writableEnded)
     const lastCompleteExchange = unansweredExchanges.findLast(({ message }) => message.complete)
     if (lastCompleteExchange === undefined) {
       this.#closeWithRefusal(
@@ -190,8 +192,9 @@ export class Connections {
 
   /** Closes every connection that has no request in progress. */
   closeIdle(): void {
-    for (const [socket, { exchanges, isFastPathBusy }] of this.#sockets) {
-      if (!isFastPathBusy() && exchanges.every(({ response }) => response.writableFinished)) socket.destroy()
+    for (const [socket, { openExchanges, isFastPathBusy }] of this.#sockets) {
+      if (!isFastPathBusy() && openExchanges.every(({ response }) => response.writableFinished))
+        socket.destroy()
     }
   }
 

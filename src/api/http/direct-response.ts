@@ -63,7 +63,7 @@ export function chunkSourceOf(source: AsyncIterable<Uint8Array>): ChunkSource {
 export class DirectResponse {
   readonly #responseContext: ResponseContext
   readonly #startedAt = performance.now()
-  readonly id: string
+  readonly requestId: string
   readonly url: string
   /**
    * The request's trace span. Undefined if the node runs without OpenTelemetry, or if the route needs no
@@ -94,10 +94,10 @@ export class DirectResponse {
   constructor(
     responseContext: ResponseContext,
     { message, response, url, route }: RequestWithRoute,
-    id = responseContext.nextRequestId(),
+    requestId = responseContext.nextRequestId(),
   ) {
     this.#responseContext = responseContext
-    this.id = id
+    this.requestId = requestId
     this.url = url
     this.route = route
     this.message = message
@@ -119,7 +119,9 @@ export class DirectResponse {
    * Copies a write's revision, timing and replay flag into this response, and returns the write's outcome.
    * Throws if the write was refused.
    */
-  unwrapWrite<Type extends Outcome['type']>(writeReply: Reply<Type>): Extract<Outcome, { type: Type }> {
+  recordWriteAndGetOutcome<Type extends Outcome['type']>(
+    writeReply: Reply<Type>,
+  ): Extract<Outcome, { type: Type }> {
     this.revision = writeReply.revision
     this.writeTiming = writeReply.timing
     this.isReplayed = writeReply.replayed
@@ -131,7 +133,7 @@ export class DirectResponse {
    * `Cache-Control` and its other headers to the list.
    */
   commonHeaders(): string[] {
-    const headerList = this.#responseContext.commonHeaders(this.id, this.message, this.revision)
+    const headerList = this.#responseContext.commonHeaders(this.requestId, this.message, this.revision)
     if (this.writeTiming !== undefined) headerList.push('Server-Timing', formatServerTiming(this.writeTiming))
     if (this.isReplayed) headerList.push(headers.replayed, 'true')
     if (this.permit?.mode === 'stale') headerList.push(headers.stale, 'true')
@@ -174,7 +176,7 @@ export class DirectResponse {
     }
     await source
       .close?.()
-      .catch((thrown) => this.#responseContext.log.logFailure(this, asTrivetError(thrown)))
+      .catch((thrown) => this.#responseContext.requestLog.logFailure(this, asTrivetError(thrown)))
   }
 
   /**
@@ -220,7 +222,8 @@ export class DirectResponse {
   #abortConnection(thrown: unknown): void {
     this.response.destroy()
     this.response.end()
-    if (!(thrown instanceof ClientGone)) this.#responseContext.log.logFailure(this, asTrivetError(thrown))
+    if (!(thrown instanceof ClientGone))
+      this.#responseContext.requestLog.logFailure(this, asTrivetError(thrown))
   }
 
   /** Sends a response without a body: a 304, or the response to a HEAD request whose value was not read. */
@@ -260,16 +263,16 @@ export class DirectResponse {
    * stack, which the response does not show.
    */
   reportError(thrown: unknown): TrivetError | undefined {
-    const { log, metrics } = this.#responseContext
+    const { requestLog, metrics } = this.#responseContext
     if (thrown instanceof ClientGone) {
-      log.logDisconnect(this)
+      requestLog.logDisconnect(this)
       this.span?.endAbandoned()
       this.response.destroy()
       return undefined
     }
     const error = asTrivetError(thrown)
     metrics.countError(error.code)
-    log.logFailure(this, error)
+    requestLog.logFailure(this, error)
     this.span?.recordError(error)
     return error
   }
@@ -309,8 +312,8 @@ export class DirectResponse {
 
   /** Writes the log line and ends the span. */
   #logAndEndSpan(status: number): void {
-    const { log } = this.#responseContext
-    if (log.logsEveryRequest) log.logResponse(this, status)
+    const { requestLog } = this.#responseContext
+    if (requestLog.logsEveryRequest) requestLog.logResponse(this, status)
     if (this.span === undefined) return
     if (this.writeTiming !== undefined) this.span.addWritePhases(this.writeTiming)
     this.span.endWithStatus(status)

@@ -9,11 +9,11 @@ import { formatResponseHead } from './head-text.ts'
 
 export type FastConnectionDependencies = {
   /** The timeouts of a connection, in milliseconds (see `ListenerTimes`). */
-  readonly times: {
-    readonly headers: number
-    readonly token: number
-    readonly idle: number
-    readonly stall: number
+  readonly clientTimeouts: {
+    readonly headersMs: number
+    readonly authenticationMs: number
+    readonly idleBetweenRequestsMs: number
+    readonly stalledRequestMs: number
   }
   /**
    * Handles a request on the fast path. Returns false, without any effect, if the request must go through
@@ -66,7 +66,7 @@ export class FastConnection {
    */
   #remainingRequestBytes = 0
   /** The socket's current inactivity timeout, in milliseconds. */
-  #timeoutMs = 0
+  #inactivityTimeoutMs = 0
 
   constructor(socket: Socket, client: AcceptedClient, deps: FastConnectionDependencies) {
     this.#client = client
@@ -78,7 +78,7 @@ export class FastConnection {
       .on('error', this.#onError)
       .on('timeout', this.#onTimeout)
     socket.push = this.#pushBypassingStream
-    this.#setInactivityTimeout(deps.times.headers)
+    this.#setInactivityTimeout(deps.clientTimeouts.headersMs)
   }
 
   /** Whether the fast path is serving a request. */
@@ -150,8 +150,8 @@ export class FastConnection {
 
   #tryHandle(request: FastRequest): boolean {
     const socket = this.#socket
-    const { times, tryHandleRequest, isNodeHttpResponding } = this.#deps
-    if (isAuthenticationOverdue(this.#client, times)) return false
+    const { clientTimeouts, tryHandleRequest, isNodeHttpResponding } = this.#deps
+    if (isAuthenticationOverdue(this.#client, clientTimeouts)) return false
     // If `node:http` is still responding to an earlier request, this request goes to `node:http` too, because
     // HTTP requires responses in the order of their requests.
     if (this.#feedNodeHttpParser !== undefined && isNodeHttpResponding(socket)) return false
@@ -160,9 +160,9 @@ export class FastConnection {
     // `#onTimeout` extends it if it fires during a response. That trick fails if the stall timeout is the
     // shorter one, or if `node:http` now handles the socket's timeouts. In these cases the stall timeout is
     // set here.
-    if (times.stall < this.#timeoutMs || this.#feedNodeHttpParser !== undefined)
-      this.#setInactivityTimeout(times.stall)
-    this.#response = new FastResponse(socket, times.idle, this.#onResponded)
+    if (clientTimeouts.stalledRequestMs < this.#inactivityTimeoutMs || this.#feedNodeHttpParser !== undefined)
+      this.#setInactivityTimeout(clientTimeouts.stalledRequestMs)
+    this.#response = new FastResponse(socket, clientTimeouts.idleBetweenRequestsMs, this.#onResponded)
     const isHandled = tryHandleRequest(request, this.#response)
     if (!isHandled) this.#response = undefined
     return isHandled
@@ -172,7 +172,7 @@ export class FastConnection {
     const socket = this.#socket
     this.#response = undefined
     if (socket.destroyed) return
-    this.#setInactivityTimeout(this.#deps.times.idle + keepAliveGraceMs)
+    this.#setInactivityTimeout(this.#deps.clientTimeouts.idleBetweenRequestsMs + keepAliveGraceMs)
     if (socket.isPaused()) socket.resume()
   }
 
@@ -182,8 +182,8 @@ export class FastConnection {
    * `node:http` may have changed the timeout in the meantime.
    */
   #setInactivityTimeout(timeoutMs: number): void {
-    if (timeoutMs === this.#timeoutMs && this.#feedNodeHttpParser === undefined) return
-    this.#timeoutMs = timeoutMs
+    if (timeoutMs === this.#inactivityTimeoutMs && this.#feedNodeHttpParser === undefined) return
+    this.#inactivityTimeoutMs = timeoutMs
     this.#socket.setTimeout(timeoutMs)
   }
 
@@ -195,7 +195,7 @@ export class FastConnection {
     const socket = this.#socket
     this.#remainingRequestBytes = remainingRequestBytes
     this.#feedNodeHttpParser ??= this.#attachNodeHttp()
-    this.#setInactivityTimeout(this.#deps.times.stall)
+    this.#setInactivityTimeout(this.#deps.clientTimeouts.stalledRequestMs)
     if (remainingRequestBytes >= 0) {
       this.#feedNodeHttpParser(chunk)
       return
@@ -249,12 +249,12 @@ export class FastConnection {
   }
 
   readonly #onTimeout = (): void => {
-    const { times, onRequestTimeout } = this.#deps
+    const { clientTimeouts, onRequestTimeout } = this.#deps
     if (this.#lastHeaderLines === undefined) onRequestTimeout(this.#socket)
     // The timeout for idle connections has fired, but a response is in progress. So the connection stays
     // open, with the longer timeout for stalled clients.
-    else if (this.#response !== undefined && this.#timeoutMs < times.stall)
-      this.#setInactivityTimeout(times.stall)
+    else if (this.#response !== undefined && this.#inactivityTimeoutMs < clientTimeouts.stalledRequestMs)
+      this.#setInactivityTimeout(clientTimeouts.stalledRequestMs)
     else this.#socket.destroy()
   }
 }
@@ -265,9 +265,9 @@ export class FastConnection {
  */
 export function isAuthenticationOverdue(
   client: AcceptedClient,
-  times: FastConnectionDependencies['times'],
+  clientTimeouts: FastConnectionDependencies['clientTimeouts'],
 ): boolean {
-  return !client.isAuthenticated && performance.now() - client.acceptedAt > times.token
+  return !client.isAuthenticated && performance.now() - client.acceptedAt > clientTimeouts.authenticationMs
 }
 
 /**

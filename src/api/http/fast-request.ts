@@ -37,7 +37,7 @@ export type AnyRequest = IncomingMessage | FastRequest
  */
 export type HeaderLines = {
   readonly text: string
-  readonly fields: IncomingHttpHeaders
+  readonly parsedHeaders: IncomingHttpHeaders
   /** The value of `Content-Length`; undefined if the header is absent. */
   readonly contentLength: number | undefined
 }
@@ -46,7 +46,7 @@ export type HeaderLines = {
  * The parsed head of a request that the fast path's parser understands. `requestBytes` tells where the next
  * request on the connection begins.
  */
-export type SimpleHead = {
+export type FastRequestHead = {
   readonly method: string
   readonly url: string
   readonly headers: HeaderLines
@@ -68,7 +68,10 @@ const requestLinePattern = /^(GET|PUT|HEAD|POST|DELETE|OPTIONS) ([\x21-\x7e]+) H
  * unusual for the fast path. `previousHeaders` are the parsed header lines of the connection's previous
  * request, which are reused if the text is the same.
  */
-export function readHead(chunk: Buffer, previousHeaders: HeaderLines | undefined): SimpleHead | undefined {
+export function readHead(
+  chunk: Buffer,
+  previousHeaders: HeaderLines | undefined,
+): FastRequestHead | undefined {
   const end = chunk.indexOf(headTerminator)
   if (end === -1) return undefined
   const head = chunk.toString('latin1', 0, end + 2)
@@ -85,13 +88,19 @@ export function readHead(chunk: Buffer, previousHeaders: HeaderLines | undefined
  * Returns the request if the chunk contains exactly one complete simple GET, PUT or batch. Otherwise returns
  * undefined.
  */
-export function toFastRequest(chunk: Buffer, head: SimpleHead, socket: Socket): FastRequest | undefined {
+export function toFastRequest(chunk: Buffer, head: FastRequestHead, socket: Socket): FastRequest | undefined {
   const { method, url, headers, requestBytes, bodyOffset } = head
   if (chunk.length !== requestBytes || !url.startsWith(method === 'POST' ? '/v1/batch' : '/v1/stores/'))
     return undefined
   const hasBody = headers.contentLength !== undefined
   if (method === 'GET' ? hasBody : (method !== 'PUT' && method !== 'POST') || !hasBody) return undefined
-  return new FastRequest({ method, url, headers: headers.fields, socket, body: chunk.subarray(bodyOffset) })
+  return new FastRequest({
+    method,
+    url,
+    headers: headers.parsedHeaders,
+    socket,
+    body: chunk.subarray(bodyOffset),
+  })
 }
 
 /**
@@ -138,5 +147,5 @@ function readHeaderLines(text: string): HeaderLines | undefined {
     }
     fields[name] = value
   }
-  return seenNames.has('host') ? { text, fields, contentLength } : undefined
+  return seenNames.has('host') ? { text, parsedHeaders: fields, contentLength } : undefined
 }

@@ -35,12 +35,12 @@ export type KeyStreamTimeLimits = {
   /**
    * How often a running stream checks with the cluster that its token still has the grant, in milliseconds.
    */
-  readonly grants: number
+  readonly grantCheckIntervalMs: number
   /** How long a stream may continue while the node shuts down, in milliseconds. */
-  readonly drain: number
+  readonly shutdownGraceMs: number
 }
 
-const defaultTimeLimits: KeyStreamTimeLimits = { grants: 5000, drain: 5000 }
+const defaultTimeLimits: KeyStreamTimeLimits = { grantCheckIntervalMs: 5000, shutdownGraceMs: 5000 }
 
 const pageMemoryBytes = jsonCost(scanPageLimits.maxBytes + scanPageLimits.limit * listedItemOverheadBytes)
 
@@ -74,7 +74,7 @@ export class KeyStreams {
   async streamListing(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
     const { budget } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
-    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
+    const reservation = reservationFor(budget.answers, reply.request.directResponse, permit)
     const maxValueBytes = listing.values ? permit.maxValueBytes : 0
     const pageAndValueBytes = pageMemoryBytes + maxValueBytes
     await reservation.resize(pageAndValueBytes, permit)
@@ -95,11 +95,11 @@ export class KeyStreams {
     const streamSlot = this.#takeStreamSlot(permit, reply)
     // This reservation is not passed to `sendChunks`, which would shrink it to the size of each progress
     // line. The counter keeps its partial counts in memory until the end, so the whole reservation must stay.
-    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
+    const reservation = reservationFor(budget.answers, reply.request.directResponse, permit)
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)
     const counter = await streamSlot.keepReservedDuring(KeyCounter.open(reads, permit, query))
-    reply.request.direct.revision = counter.revision
+    reply.request.directResponse.revision = counter.revision
     if (!acceptsNdjson(reply.request))
       return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.countToEnd()))
     let finalLine: KeyCount | StreamEnd | undefined
@@ -122,7 +122,7 @@ export class KeyStreams {
 
   #takeStreamSlot(permit: Permit, reply: FastifyReply): Reservation {
     const { budget } = this.#deps.service
-    const streamSlot = reservationFor(budget.keyStreams, reply.request.direct, permit)
+    const streamSlot = reservationFor(budget.keyStreams, reply.request.directResponse, permit)
     if (!streamSlot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
       throw new TrivetError(
@@ -150,10 +150,10 @@ export class KeyStreams {
     const { request } = reply
     const scan = await this.#deps.service.reads.scan(permit, range, {
       values: includesValues,
-      reauthorizeIntervalMs: this.#timeLimits.grants,
+      reauthorizeIntervalMs: this.#timeLimits.grantCheckIntervalMs,
     })
     const { revision, close } = scan
-    request.direct.revision = revision
+    request.directResponse.revision = revision
     let keyCount = 0
     let isDone = false
     const nextLines = async (): Promise<Buffer> => {
@@ -186,7 +186,7 @@ export class KeyStreams {
     if (!this.#deps.responseContext.isDraining) return
     const now = performance.now()
     this.#drainingSince ??= now
-    if (now - this.#drainingSince < this.#timeLimits.drain) return
+    if (now - this.#drainingSince < this.#timeLimits.shutdownGraceMs) return
     throw new TrivetError('shutting-down', 'This node is shutting down: repeat the listing at another node')
   }
 

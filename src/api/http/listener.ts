@@ -26,23 +26,23 @@ import type { ResponseContext } from './response-context.ts'
 export const maxHeaderBytes = 64 * 1024
 
 /** The timeouts that apply to a client, in milliseconds. */
-export type ListenerTimes = {
+export type ClientTimeouts = {
   /** The time to send the headers of a request, and the time to finish a TLS handshake. */
-  readonly headers: number
+  readonly headersMs: number
   /**
    * The time within which a new connection must send a valid token. After this time, an unauthenticated
    * connection closes with its next response.
    */
-  readonly token: number
+  readonly authenticationMs: number
   /**
    * The time to send the body of a request. It does not apply to bodies that are processed while they arrive,
    * such as a restore.
    */
-  readonly request: number
+  readonly requestBodyMs: number
   /** The time that a connection may be idle between two requests. */
-  readonly idle: number
+  readonly idleBetweenRequestsMs: number
   /** The time that a client may neither read nor send anything while a request is open. */
-  readonly stall: number
+  readonly stalledRequestMs: number
 }
 
 /**
@@ -71,21 +71,23 @@ export function createListener(options: {
    */
   readonly tryHandleFastRequest: FastConnectionDependencies['tryHandleRequest']
   readonly tls: TlsPair | undefined
-  readonly times: ListenerTimes
+  readonly clientTimeouts: ClientTimeouts
 }): Listener {
-  const { responseContext, handleRequest, tryHandleFastRequest, tls, times } = options
+  const { responseContext, handleRequest, tryHandleFastRequest, tls, clientTimeouts } = options
   const connections = new Connections({
     maxHeaderBytes,
     formatRefusal: (error) => responseContext.formatRefusal(error),
   })
   const onRequest = (message: IncomingMessage, response: ServerResponse): void => {
     connections.addRequest(message, response)
-    startBodyTimer(message, times.request, () => connections.refuseTimedOutRequest(message.socket))
+    startBodyTimer(message, clientTimeouts.requestBodyMs, () =>
+      connections.refuseTimedOutRequest(message.socket),
+    )
     connections.afterEarlierRequests(message, () => routeRequest(message, response))
   }
   const routeRequest = (message: IncomingMessage, response: ServerResponse): void => {
     const client = connections.clientOf(message)
-    if (client !== undefined && isAuthenticationOverdue(client, times))
+    if (client !== undefined && isAuthenticationOverdue(client, clientTimeouts))
       response.setHeader('Connection', 'close')
     const hostProblem = describeHostHeaderProblem(message)
     if (hostProblem === undefined) handleRequest(message, response)
@@ -100,12 +102,12 @@ export function createListener(options: {
     }).sendErrorAndClose(error, message, response)
   const serverOptions: ServerOptions = {
     maxHeaderSize: maxHeaderBytes,
-    headersTimeout: times.headers,
+    headersTimeout: clientTimeouts.headersMs,
     // Node's timeout for whole requests is off, because it would also end long uploads such as a restore.
     // `startBodyTimer` limits each body instead, and a route can lift that limit.
     requestTimeout: 0,
-    keepAliveTimeout: times.idle,
-    connectionsCheckingInterval: Math.min(lateHeadersCheckIntervalMs, times.headers),
+    keepAliveTimeout: clientTimeouts.idleBetweenRequestsMs,
+    connectionsCheckingInterval: Math.min(lateHeadersCheckIntervalMs, clientTimeouts.headersMs),
     // With this option, a request without a body emits no stream events, which saves a tenth of a GET's time.
     // Code that waited for the `end` event of such a request would wait forever. So `body.ts` first checks
     // the headers to see whether there is a body.
@@ -118,10 +120,10 @@ export function createListener(options: {
     tls === undefined
       ? http.createServer(serverOptions, onRequest)
       : https.createServer(
-          { ...serverOptions, ...tls, minVersion: 'TLSv1.2', handshakeTimeout: times.headers },
+          { ...serverOptions, ...tls, minVersion: 'TLSv1.2', handshakeTimeout: clientTimeouts.headersMs },
           onRequest,
         )
-  server.setTimeout(times.stall)
+  server.setTimeout(clientTimeouts.stalledRequestMs)
   // 0 means that the number of headers is unlimited. With a limit, Node would silently drop further headers,
   // and a write that lost its `If-Match` would become unconditional. The total size of the headers is still
   // limited.
@@ -130,7 +132,7 @@ export function createListener(options: {
   const nodeHttpListeners = server.listeners(connectionEvent)
   server.removeAllListeners(connectionEvent)
   const deps: FastConnectionDependencies = {
-    times,
+    clientTimeouts,
     tryHandleRequest: tryHandleFastRequest,
     onRequestTimeout: (socket) => connections.refuseTimedOutRequest(socket),
     attachToNodeHttp: (socket) => {

@@ -31,7 +31,7 @@ type OperationBody = {
 export async function readOperationBody(
   response: DirectResponse,
   permit: Permit,
-  { bodies, service: { limits } }: { readonly bodies: BodyReader; readonly service: Service },
+  { bodyReader, service: { limits } }: { readonly bodyReader: BodyReader; readonly service: Service },
   allowedFields: readonly string[],
   minLimitBytes = 0,
 ): Promise<OperationBody> {
@@ -39,8 +39,12 @@ export async function readOperationBody(
   const maxBodyBytes = Math.max(minLimitBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
   // `weight` is the memory to reserve per byte of the body. A JSON body needs twice its size, because its
   // decoded values are copies. Decoded MessagePack values share the body's memory.
-  const limit = { code: 'request-too-large', bytes: maxBodyBytes, weight: format === 'json' ? 2 : 1 } as const
-  const body = await decodeBody(format, await bodies.read(response, permit, limit))
+  const limit = {
+    errorCode: 'request-too-large',
+    maxBytes: maxBodyBytes,
+    memoryPerBodyByte: format === 'json' ? 2 : 1,
+  } as const
+  const body = await decodeBody(format, await bodyReader.read(response, permit, limit))
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
   }
@@ -50,7 +54,7 @@ export async function readOperationBody(
 }
 
 type ResultsResponse = {
-  readonly fields: Readonly<Record<string, unknown>>
+  readonly topLevelFields: Readonly<Record<string, unknown>>
   readonly results: readonly object[]
   /** Further headers, as alternating names and values. */
   readonly headers?: readonly string[]
@@ -60,13 +64,13 @@ type ResultsResponse = {
 export async function sendResults(
   response: DirectResponse,
   format: BodyFormat,
-  { fields, results, headers = [] }: ResultsResponse,
+  { topLevelFields, results, headers = [] }: ResultsResponse,
 ): Promise<void> {
   const headerList = response.commonHeaders()
   headerList.push('Cache-Control', 'no-store', 'Content-Type', contentTypeByFormat[format], ...headers)
   let responseBytes = 0
   for (const result of results) responseBytes += estimateResultBytes(format, result)
   if (responseBytes > maxUnstreamedBytes)
-    await response.sendChunks(200, headerList, chunkSourceOf(encodeResponse(format, fields, results)))
-  else response.send(200, headerList, Buffer.concat([...responseChunks(format, fields, results)]))
+    await response.sendChunks(200, headerList, chunkSourceOf(encodeResponse(format, topLevelFields, results)))
+  else response.send(200, headerList, Buffer.concat([...responseChunks(format, topLevelFields, results)]))
 }

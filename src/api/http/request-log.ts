@@ -9,7 +9,7 @@ import { traceparentOf } from './request-span.ts'
 
 /** The facts about a request that go into a log line. */
 export type LoggedRequest = {
-  readonly id: string
+  readonly requestId: string
   /** The request target as the client sent it, but without parts that may contain a secret. */
   readonly url: string
   readonly message: AnyRequest
@@ -99,10 +99,17 @@ export class RequestLog {
     return timer.unref()
   }
 
-  #logFieldsOf({ id, url, message, tokenName }: LoggedRequest): object {
+  #logFieldsOf({ requestId, url, message, tokenName }: LoggedRequest): object {
     const { method } = message
     const traceparent = traceparentOf(message)
-    return { request: id, method, url, token: tokenName, client: this.#clientAddressOf(message), traceparent }
+    return {
+      request: requestId,
+      method,
+      url,
+      token: tokenName,
+      client: this.#clientAddressOf(message),
+      traceparent,
+    }
   }
 
   /**

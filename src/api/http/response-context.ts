@@ -13,14 +13,14 @@ import type { RequestLog } from './request-log.ts'
 import { traceparentOf } from './request-span.ts'
 
 export class ResponseContext {
-  readonly #status: Status
+  readonly #nodeStatus: Status
   #isDraining = false
   readonly #origins: AllowedOrigins
   readonly metrics: Metrics
   /** The random prefix of request ids, which distinguishes the ids of different processes. */
   readonly #idPrefix = randomBytes(5).toString('hex')
   #requestCount = 0
-  readonly log: RequestLog
+  readonly requestLog: RequestLog
 
   constructor(options: {
     readonly status: Status
@@ -28,8 +28,8 @@ export class ResponseContext {
     readonly origins: AllowedOrigins
     readonly metrics: Metrics
   }) {
-    this.#status = options.status
-    this.log = options.log
+    this.#nodeStatus = options.status
+    this.requestLog = options.log
     this.#origins = options.origins
     this.metrics = options.metrics
   }
@@ -40,7 +40,7 @@ export class ResponseContext {
 
   /** The id of this node. */
   get nodeId(): string {
-    return this.#status.id
+    return this.#nodeStatus.id
   }
 
   get isDraining(): boolean {
@@ -68,17 +68,17 @@ export class ResponseContext {
    * `Cache-Control`. `revision` is the revision at which the response was made, by default the node's current
    * revision.
    */
-  commonHeaders(id: string, message?: AnyRequest, revision = this.#status.revision): string[] {
-    const { leader } = this.#status
+  commonHeaders(requestId: string, message?: AnyRequest, revision = this.#nodeStatus.revision): string[] {
+    const { leader } = this.#nodeStatus
     const headerList = [
       headers.node,
-      this.#status.id,
+      this.#nodeStatus.id,
       headers.request,
-      id,
+      requestId,
       headers.revision,
       String(revision),
     ]
-    headerList.push(headers.index, String(this.#status.lastAppliedIndex))
+    headerList.push(headers.index, String(this.#nodeStatus.lastAppliedIndex))
     if (leader !== undefined) headerList.push(headers.leader, leader)
     if (this.#origins.length > 0)
       headerList.push(...corsHeaders(this.#origins, message?.headers.origin).flat())

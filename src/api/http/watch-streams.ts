@@ -84,9 +84,9 @@ export class WatchStreams {
       this.#openStreams.delete(stream)
       await eventGroups.return?.()
     }
-    const unsentHead = [Buffer.from(initialText)]
+    const unsentInitialChunk = [Buffer.from(initialText)]
     return {
-      next: async (sendKeepAlive) => unsentHead.pop() ?? nextEvents(sendKeepAlive),
+      next: async (sendKeepAlive) => unsentInitialChunk.pop() ?? nextEvents(sendKeepAlive),
       close,
       reservation,
     }

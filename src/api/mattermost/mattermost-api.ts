@@ -56,7 +56,7 @@ export type Method = (typeof servedMethods)[number]
 const jsonContentType = 'application/json'
 
 /** The route's name in metrics and traces. */
-const routeName = `${basePath}/{key}`
+const routeTemplate = `${basePath}/{key}`
 
 /** A response of this API, without the headers that every response has. */
 type MattermostReply = {
@@ -70,7 +70,7 @@ type MattermostDependencies = {
   readonly service: Service
   readonly responseContext: ResponseContext
   readonly connections: Connections
-  readonly bodies: BodyReader
+  readonly bodyReader: BodyReader
   readonly settings: MattermostSettings
 }
 
@@ -99,7 +99,7 @@ export class MattermostApi {
       message,
       response,
       url,
-      route: routeName,
+      route: routeTemplate,
     })
     directResponse.beginSpan()
     let reply: MattermostReply
@@ -125,11 +125,11 @@ export class MattermostApi {
    * same for a small body. A large body needs a valid token first, because its memory is charged to a token.
    */
   async #readBody(message: IncomingMessage, response: DirectResponse): Promise<Uint8Array> {
-    const { bodies, settings } = this.#deps
-    const limit = { code: 'request-too-large', bytes: settings.valueBytes } as const
-    const isSmallBody = (checkDeclaredLength(message, limit) ?? limit.bytes) <= maxUnreservedBytes
-    if (isSmallBody) return bodies.read(response, { tokenHash: '', deadline: 0 }, limit)
-    return bodies.read(response, await this.#authorize('write', message, response), limit)
+    const { bodyReader, settings } = this.#deps
+    const limit = { errorCode: 'request-too-large', maxBytes: settings.valueBytes } as const
+    const isSmallBody = (checkDeclaredLength(message, limit) ?? limit.maxBytes) <= maxUnreservedBytes
+    if (isSmallBody) return bodyReader.read(response, { tokenHash: '', deadline: 0 }, limit)
+    return bodyReader.read(response, await this.#authorize('write', message, response), limit)
   }
 
   async #authorize(
@@ -179,14 +179,15 @@ export class MattermostApi {
     const operation = { type: 'set', store: selfStoreName, key, value, contentType: jsonContentType } as const
     let changed = true
     if (settings.strict) {
-      response.unwrapWrite(await service.writes.write(permit, { operation }))
+      response.recordWriteAndGetOutcome(await service.writes.write(permit, { operation }))
     } else {
       // The response's `changed` must say whether the value's bytes have changed. The `changed` of a plain
       // set does not fit, because it is also true if only the content type differs, as after a write through
       // `/v1`. So a transaction compares the bytes, and sets the value in both of its branches.
       const sameValueCondition = { type: 'value', store: selfStoreName, key, value } as const
       const transaction = { conditions: [sameValueCondition], onSuccess: [operation], onFailure: [operation] }
-      changed = !response.unwrapWrite(await service.transactions.execute(permit, transaction)).succeeded
+      changed = !response.recordWriteAndGetOutcome(await service.transactions.execute(permit, transaction))
+        .succeeded
     }
     return {
       status: 200,
@@ -198,7 +199,7 @@ export class MattermostApi {
   async #delete(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {
     const permit = await this.#authorize('write', message, response)
     const operation = { type: 'delete', store: selfStoreName, key: this.#keyOf(path) } as const
-    response.unwrapWrite(await this.#deps.service.writes.write(permit, { operation }))
+    response.recordWriteAndGetOutcome(await this.#deps.service.writes.write(permit, { operation }))
     return { status: 200, body: '', headers: [] }
   }
 

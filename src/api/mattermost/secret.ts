@@ -33,9 +33,9 @@ function secretInCookie(headers: IncomingHttpHeaders): string | undefined {
   return undefined
 }
 
-function secretInQuery(target: string): string | undefined {
-  const queryIndex = target.indexOf('?', pathOffsetIn(target))
+function secretInQuery(requestTarget: string): string | undefined {
+  const queryIndex = requestTarget.indexOf('?', pathOffsetIn(requestTarget))
   if (queryIndex === -1) return undefined
-  const value = new URLSearchParams(target.slice(queryIndex)).get('access_token')
+  const value = new URLSearchParams(requestTarget.slice(queryIndex)).get('access_token')
   return value === null || value === '' ? undefined : value
 }

@@ -11,12 +11,12 @@ import { counter, gauge, logAppendMetrics, nodeMetrics, type ServerStats, series
 export type ServerCounters = {
   /** The server's metrics, in the JSON form that prom-client's registries can aggregate. */
   readonly metricList: object[]
-  readonly connections: number
+  readonly connectionCount: number
 }
 
 /** The counters of all servers of a node, and the metrics of its process in the text format of Prometheus. */
 export type ProcessMetrics = {
-  readonly servers: readonly ServerCounters[]
+  readonly countersOfServers: readonly ServerCounters[]
   readonly processMetricsText: string
 }
 
@@ -37,9 +37,9 @@ export class Metrics {
   /** The time at which this server last sent a complete backup, in seconds since 1970. */
   #lastBackupEpochSeconds = 0
   #processRegistry: Registry | undefined
-  #pendingText: Promise<string> | undefined
+  #pendingRender: Promise<string> | undefined
   /** Counts the commands and error replies of the Redis server on this thread. */
-  readonly redis = {
+  readonly redisRecorder = {
     took: (command: string, durationMs: number): void =>
       this.#commandDurations.add({ command }, durationMs / 1000),
     failed: (code: string): void => increment(this.#errorCounts.redis, code),
@@ -64,19 +64,19 @@ export class Metrics {
    * rendering is expensive: with 10,000 stores it blocks the thread for 0.3 s.
    */
   renderText(): Promise<string> {
-    this.#pendingText ??= this.#render().finally(() => {
-      this.#pendingText = undefined
+    this.#pendingRender ??= this.#render().finally(() => {
+      this.#pendingRender = undefined
     })
-    return this.#pendingText
+    return this.#pendingRender
   }
 
   async #render(): Promise<string> {
     const nodeStats = await this.#service.status.stats()
-    const { servers, processMetricsText } = await this.#gatherMetrics()
-    const connections = servers.reduce((sum, counters) => sum + counters.connections, 0)
-    const nodeMetricList = nodeMetrics(nodeStats, { ...this.#serverStats(), connections })
+    const { countersOfServers, processMetricsText } = await this.#gatherMetrics()
+    const connectionCount = countersOfServers.reduce((sum, counters) => sum + counters.connectionCount, 0)
+    const nodeMetricList = nodeMetrics(nodeStats, { ...this.#serverStats(), connectionCount })
     const metricListsToSum = [
-      ...servers.map(({ metricList }) => metricList),
+      ...countersOfServers.map(({ metricList }) => metricList),
       logAppendMetrics(nodeStats.metrics),
     ]
     const textOf = (lists: object[][]) => AggregatorRegistry.aggregate(lists).metrics()
@@ -91,7 +91,10 @@ export class Metrics {
       this.#processRegistry = new Registry()
       collectDefaultMetrics({ register: this.#processRegistry })
     }
-    return { servers: [await this.counters()], processMetricsText: await this.#processRegistry.metrics() }
+    return {
+      countersOfServers: [await this.counters()],
+      processMetricsText: await this.#processRegistry.metrics(),
+    }
   }
 
   /** Returns the counters of this server alone. */
@@ -134,7 +137,7 @@ export class Metrics {
         seriesBy('code', httpErrorCounts),
       ),
     ]
-    return { metricList, connections: this.#serverStats().connections }
+    return { metricList, connectionCount: this.#serverStats().connectionCount }
   }
 
   /** Counts a complete response that took this many milliseconds. */

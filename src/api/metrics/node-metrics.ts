@@ -8,9 +8,9 @@ import { histogram, type Metric } from './durations.ts'
 /** The stats that the HTTP server reports about itself. */
 export type ServerStats = {
   /** The number of connected clients. */
-  readonly connections: number
+  readonly connectionCount: number
   /** When the server's certificate expires, in seconds since 1970; undefined without TLS. */
-  readonly certificateExpiry: number | undefined
+  readonly certificateExpiryEpochSeconds: number | undefined
   readonly queues: readonly QueueLevel[]
 }
 
@@ -201,7 +201,10 @@ function healthMetrics({ openCheckpoints, repairs, freeBytes, isDiskSlow, clocks
   ]
 }
 
-function serverMetrics(node: NodeMetrics, { queues, certificateExpiry, connections }: ServerStats): object[] {
+function serverMetrics(
+  node: NodeMetrics,
+  { queues, certificateExpiryEpochSeconds, connectionCount }: ServerStats,
+): object[] {
   const seriesPerQueue = (field: 'size' | 'bound') =>
     [...node.queues, ...queues].map(({ queue, unit, peer = '', ...level }) => ({
       value: level[field],
@@ -213,9 +216,9 @@ function serverMetrics(node: NodeMetrics, { queues, certificateExpiry, connectio
     gauge(
       'trivet_tls_certificate_expiry_timestamp_seconds',
       'When the certificate that clients see expires, in seconds since 1970',
-      certificateExpiry,
+      certificateExpiryEpochSeconds,
     ),
-    gauge('trivet_http_connections', 'Clients that are connected', connections),
+    gauge('trivet_http_connections', 'Clients that are connected', connectionCount),
   ]
 }
 

@@ -10,11 +10,11 @@ export const appRoutes = [
   route({
     method: 'GET',
     url: '/v1/apps',
-    rule: { requiredAccess: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', authorizationMode: 'read' },
     operationId: 'listApps',
     summary: 'List the Mattermost apps',
     query: ReadQuery,
-    result: AppList,
+    resultSchema: AppList,
     handler: async ({ service, permit }) => ({ apps: await service.admin.listApps(permit) }),
   }),
 
@@ -26,10 +26,10 @@ export const appRoutes = [
     summary: 'Change the default ttl, history or quotas of an app',
     params: AppParams,
     body: SettingsPatch,
-    result: AppUpdated,
-    handler: async ({ service, changeCaller, params: { id }, body, response }) => {
-      const { settings, reply } = await service.admin.updateApp(changeCaller(), id, body)
-      response.unwrapWrite(reply)
+    resultSchema: AppUpdated,
+    handler: async ({ service, getWriteCaller, params: { id }, body, response }) => {
+      const { settings, reply } = await service.admin.updateApp(getWriteCaller(), id, body)
+      response.recordWriteAndGetOutcome(reply)
       return { id, ...settings }
     },
   }),
@@ -41,9 +41,9 @@ export const appRoutes = [
     operationId: 'removeApp',
     summary: 'Remove an app with the keys and tokens of all its users',
     params: AppParams,
-    result: AppRemoved,
-    handler: async ({ service, changeCaller, params: { id }, response }) => {
-      response.unwrapWrite(await service.admin.removeApp(changeCaller(), id))
+    resultSchema: AppRemoved,
+    handler: async ({ service, getWriteCaller, params: { id }, response }) => {
+      response.recordWriteAndGetOutcome(await service.admin.removeApp(getWriteCaller(), id))
       return { id }
     },
   }),

@@ -15,11 +15,11 @@ export const auditRoutes = [
   route({
     method: 'GET',
     url: '/v1/audit',
-    rule: { requiredAccess: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', authorizationMode: 'read' },
     operationId: 'listAuditEntries',
     summary: 'List administrative and bulk actions, the newest first',
     query: AuditQuery,
-    result: AuditPage,
+    resultSchema: AuditPage,
     handler: async ({ service, permit, query, openReservation }) => {
       const page = await service.audit.read(permit, query, openReservation())
       const entries = page.entries.map((entry) => ({ ...entry, time: new Date(entry.time).toISOString() }))
@@ -33,11 +33,11 @@ export const auditRoutes = [
     // This route requires the monitor role, but checks it in `preValidation` instead of in the rule. The rule
     // `requiredAccess: 'monitor'` would let local clients in without a token, if the option `openToLoopback`
     // is set.
-    rule: { requiredAccess: 'any', mode: 'read' },
+    rule: { requiredAccess: 'any', authorizationMode: 'read' },
     operationId: 'getUsage',
     summary: 'Show the load by token, summed over all members',
     query: UsageQuery,
-    result: ClusterUsage,
+    resultSchema: ClusterUsage,
     preValidation: async (request) => requireRole(permitOf(request).token, 'monitor'),
     handler: async ({ service, permit, query: { limit = usageLimits.defaultTokens }, openReservation }) => {
       await openReservation().resize(jsonCost(limit * usageBytesPerToken), permit)

@@ -16,7 +16,7 @@ export const backupRoutes = [
   route({
     method: 'GET',
     url: '/v1/backup',
-    rule: { requiredAccess: 'backup', mode: 'read' },
+    rule: { requiredAccess: 'backup', authorizationMode: 'read' },
     operationId: 'downloadBackup',
     summary: 'Download a consistent backup of stores, keys and tokens',
     openApi: { response: { 200: { description: backupDescription, ...binaryContent(backupDescription) } } },
@@ -35,11 +35,11 @@ export const backupRoutes = [
   route({
     method: 'POST',
     url: '/v1/restore',
-    rule: { requiredAccess: 'admin', mode: 'write' },
+    rule: { requiredAccess: 'admin', authorizationMode: 'write' },
     operationId: 'restoreBackup',
     summary: 'Restore a backup atomically into a cluster without keys',
-    readsBody: true,
-    result: BackupRestored,
+    handlerReadsBody: true,
+    resultSchema: BackupRestored,
     openApi: { headers: [], body: binaryContent('The response of GET /v1/backup') },
     handler: async ({ service, permit, request, response }) => {
       sendContinueIfExpected(request.raw)

@@ -9,18 +9,18 @@ import {
 } from '../../protocol/cluster.ts'
 import type { GateRule } from '../gate.ts'
 import { route } from '../route.ts'
-import { ForceQuery, HandoverRequest, MemberParams, NewMember } from '../schemas/keys.ts'
+import { ForceQuery, MemberParams, NewMember, TransferLeadershipRequest } from '../schemas/keys.ts'
 
-const clusterChangeRule: GateRule = { requiredAccess: 'admin', mode: 'write' }
+const clusterChangeRule: GateRule = { requiredAccess: 'admin', authorizationMode: 'write' }
 
 export const clusterRoutes = [
   route({
     method: 'GET',
     url: '/v1/cluster',
-    rule: { requiredAccess: 'any', mode: 'local' },
+    rule: { requiredAccess: 'any', authorizationMode: 'local' },
     operationId: 'getCluster',
     summary: 'The cluster as this node sees it, with or without a leader',
-    result: ClusterDescription,
+    resultSchema: ClusterDescription,
     handler: ({ service }) => service.status.cluster(),
   }),
 
@@ -30,8 +30,8 @@ export const clusterRoutes = [
     rule: clusterChangeRule,
     operationId: 'transferLeadership',
     summary: 'Transfer leadership',
-    body: HandoverRequest,
-    result: LeadershipTransferred,
+    body: TransferLeadershipRequest,
+    resultSchema: LeadershipTransferred,
     handler: async ({ service, permit, body: { to } }) => {
       await service.admin.transferLeadership(permit, to)
       return { leader: to }
@@ -46,8 +46,8 @@ export const clusterRoutes = [
     summary: 'Add a member or replace one; it votes once it has caught up, unless it is a read replica',
     query: ForceQuery,
     body: NewMember,
-    status: 202,
-    result: MemberAdded,
+    successStatus: 202,
+    resultSchema: MemberAdded,
     handler: async ({ service, permit, query, body }) => {
       await service.admin.addMember(permit, body, query)
       return { id: body.id, peer: body.peer }
@@ -61,8 +61,8 @@ export const clusterRoutes = [
     operationId: 'promoteMember',
     summary: 'Let a read replica vote once it has caught up',
     params: MemberParams,
-    status: 202,
-    result: MemberPromoted,
+    successStatus: 202,
+    resultSchema: MemberPromoted,
     handler: async ({ service, permit, params: { id } }) => {
       await service.admin.promoteMember(permit, id)
       return { id }
@@ -77,7 +77,7 @@ export const clusterRoutes = [
     summary: 'Remove a member, which may be the leader',
     params: MemberParams,
     query: ForceQuery,
-    result: MemberRemoved,
+    resultSchema: MemberRemoved,
     handler: async ({ service, permit, params: { id }, query }) => {
       await service.admin.removeMember(permit, id, query)
       return { id }

@@ -56,7 +56,7 @@ const redirectRoutes = Object.entries({ '/': 'ui', '/ui/': '../ui' }).map(([url,
   route({
     method: ['GET', 'HEAD'],
     url,
-    rule: { requiredAccess: 'nothing', mode: 'local' },
+    rule: { requiredAccess: 'nothing', authorizationMode: 'local' },
     handler: async ({ reply }) => reply.redirect(location),
   }),
 )
@@ -69,7 +69,7 @@ export const dashboardRoutes = redirectRoutes.concat(
     route({
       method: ['GET', 'HEAD'],
       url,
-      rule: { requiredAccess: 'nothing', mode: 'local', conditionalHeaders: ['if-none-match'] },
+      rule: { requiredAccess: 'nothing', authorizationMode: 'local', conditionalHeaders: ['if-none-match'] },
       handler: async ({ request, reply }) => {
         const file = fileCache.get(name) ?? (await loadFile(name))
         fileCache.set(name, file)

@@ -10,7 +10,7 @@ import { problemResponse } from '../http/problem.ts'
 import { hijackResponse } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 
-const noTokenRule: GateRule = { requiredAccess: 'nothing', mode: 'local' }
+const noTokenRule: GateRule = { requiredAccess: 'nothing', authorizationMode: 'local' }
 
 export const healthRoutes = [
   route({
@@ -19,7 +19,7 @@ export const healthRoutes = [
     rule: noTokenRule,
     operationId: 'getLiveness',
     summary: 'Whether the event loop and the disk respond',
-    result: Health,
+    resultSchema: Health,
     openApi: { security: [] },
     handler: async ({ service, reply }) =>
       reportHealth(reply, 'unhealthy', (await service.status.health()).livenessFailures),
@@ -31,7 +31,7 @@ export const healthRoutes = [
     rule: noTokenRule,
     operationId: 'getReadiness',
     summary: 'Whether the node is ready for requests',
-    result: Health,
+    resultSchema: Health,
     openApi: { security: [] },
     handler: async ({ service, reply, responseContext }) => {
       const { notReadyReasons, notReadyReport } = await service.status.health()

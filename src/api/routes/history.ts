@@ -25,7 +25,7 @@ export const historyRoutes = [
     operationId: 'listChanges',
     summary: 'The changes of a key or prefix, with their time and author',
     query: HistoryQuery,
-    result: HistoryPage,
+    resultSchema: HistoryPage,
     preValidation: authorizeRanges,
     handler: (call) => readEncodedPage(call, readChangesPage),
   }),
@@ -37,7 +37,7 @@ export const historyRoutes = [
     operationId: 'listChangedKeys',
     summary: 'The keys that have changed since a revision or time, with their versions before',
     query: ChangedKeysQuery,
-    result: ChangedKeysPage,
+    resultSchema: ChangedKeysPage,
     preValidation: authorizeRanges,
     handler: (call) => readEncodedPage(call, readChangedKeysPage),
   }),
@@ -47,11 +47,11 @@ export const historyRoutes = [
     url: '/v1/stores/:store/history',
     // The mode is `read` although a purge writes. That mode first brings this node up to date with the
     // leader. The purge needs the current state to know which values have expired.
-    rule: { requiredAccess: { access: 'read-write', scope: 'store' }, mode: 'read' },
+    rule: { requiredAccess: { access: 'read-write', mustCover: 'store' }, authorizationMode: 'read' },
     operationId: 'purgeHistory',
     summary: 'Purge the earlier values of a key; only for admins',
     query: PurgeQuery,
-    result: HistoryPurged,
+    resultSchema: HistoryPurged,
     preValidation: async (request) => requireRole(permitOf(request).token, 'admin'),
     handler: ({ service, permit, query }) => purgeHistoryStep(service, { permit, parameters: query }),
   }),
@@ -59,12 +59,12 @@ export const historyRoutes = [
   route({
     method: 'DELETE',
     url: '/v1/apps/:id/history',
-    rule: { requiredAccess: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', authorizationMode: 'read' },
     operationId: 'purgeAppHistory',
     summary: 'Purge the earlier values of a key of one user or bot of a Mattermost app',
     params: AppParams,
     query: AppPurgeQuery,
-    result: HistoryPurged,
+    resultSchema: HistoryPurged,
     handler: ({ service, permit, params, query }) => {
       const owner = { app: params.id, holder: parseHolder(query, 'A purge in an app') }
       return purgeHistoryStep(service, { permit, parameters: query, owner })

@@ -28,8 +28,8 @@ const pathActionRoutes: Readonly<Record<KeyPathAction, AddRoute>> = {
     summary: 'Add to a key, which counts as 0 when it is missing',
     query: LeaseQuery,
     body: IncrementRequest,
-    bodyLimit: maxDataRouteBodyBytes,
-    result: Incremented,
+    maxBodyBytes: maxDataRouteBodyBytes,
+    resultSchema: Incremented,
     handler: (call) => {
       const { query, body } = call
       if (query.lease !== undefined && body.lease !== undefined)
@@ -45,8 +45,8 @@ const pathActionRoutes: Readonly<Record<KeyPathAction, AddRoute>> = {
     operationId: 'touchKey',
     summary: 'Set, renew or clear the TTL of a key, without changing its value',
     query: ExpiryQuery,
-    bodyLimit: maxDataRouteBodyBytes,
-    result: Touched,
+    maxBodyBytes: maxDataRouteBodyBytes,
+    resultSchema: Touched,
     handler: (call) => {
       if (call.body !== undefined) throw invalid('body', 'A touch must have no body')
       return writeKey(call, 'touch', call.query)
@@ -62,7 +62,7 @@ export const keyRoutes = [
     operationId: 'getKey',
     summary: 'Read a key; HEAD tells whether it exists',
     query: KeyReadQuery,
-    validatesItself: true,
+    handlerChecksRequestItself: true,
     openApi: { response: valueResponses },
     handler: ({ keyHandler, reply }) => keyHandler.serve(reply),
   }),
@@ -74,7 +74,7 @@ export const keyRoutes = [
     operationId: 'setKey',
     summary: 'Set a key, replacing its value',
     query: ExpiryQuery,
-    validatesItself: true,
+    handlerChecksRequestItself: true,
     openApi: { body: anyContentTypeBody, response: { 200: Written, 201: Written } },
     handler: ({ keyHandler, reply }) => keyHandler.serve(reply),
   }),
@@ -85,7 +85,7 @@ export const keyRoutes = [
     rule: keyWriteRule,
     operationId: 'deleteKey',
     summary: 'Delete a key, present or not',
-    result: Deleted,
+    resultSchema: Deleted,
     handler: (call) => writeKey(call, 'delete'),
   }),
 
@@ -97,14 +97,14 @@ export const keyRoutes = [
  * such as `delta`.
  */
 async function writeKey(
-  { service, changeCaller, request, reply, response }: RouteCall,
+  { service, getWriteCaller, request, reply, response }: RouteCall,
   type: KeyWrite['type'],
   fields: Readonly<Record<string, unknown>> = {},
 ): Promise<undefined> {
   const conditions = parseWriteConditions(request.headers)
-  const { permit, idempotency } = changeCaller()
+  const { permit, idempotency } = getWriteCaller()
   const operation = parseWrite({ type, store: permit.store, key: keyOf(permit) }, fields)
-  const outcome = response.unwrapWrite(
+  const outcome = response.recordWriteAndGetOutcome(
     await service.writes.write(permit, { operation, conditions, idempotency }),
   )
   if (type !== 'delete' && 'revision' in outcome) reply.header('etag', formatEntityTag(outcome.revision))

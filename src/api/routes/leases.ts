@@ -5,7 +5,7 @@ import { grantedLeaseId } from '../../service/leases.ts'
 import { dataReadRule, dataWriteRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { ReadQuery } from '../schemas/keys.ts'
-import { LeaseListQuery, LeaseParams, NewLease, Renewal } from '../schemas/leases.ts'
+import { LeaseListQuery, LeaseParams, NewLease, RenewLeaseRequest } from '../schemas/leases.ts'
 
 export const leaseRoutes = [
   route({
@@ -15,10 +15,12 @@ export const leaseRoutes = [
     operationId: 'createLease',
     summary: 'Create a lease, to which writes attach keys with `lease`',
     body: NewLease,
-    status: 201,
-    result: LeaseGranted,
-    handler: async ({ service, changeCaller, body: { ttl }, response }) => {
-      const grantOutcome = response.unwrapWrite(await service.leases.grant(changeCaller(), ttl))
+    successStatus: 201,
+    resultSchema: LeaseGranted,
+    handler: async ({ service, getWriteCaller, body: { ttl }, response }) => {
+      const grantOutcome = response.recordWriteAndGetOutcome(
+        await service.leases.grant(getWriteCaller(), ttl),
+      )
       return { lease: grantedLeaseId(grantOutcome), ttl }
     },
   }),
@@ -30,10 +32,12 @@ export const leaseRoutes = [
     operationId: 'renewLease',
     summary: 'Renew a lease, and so all its keys',
     params: LeaseParams,
-    body: Renewal,
-    result: LeaseRenewed,
-    handler: async ({ service, changeCaller, params: { lease }, response }) => {
-      const { expires } = response.unwrapWrite(await service.leases.renew(changeCaller(), lease))
+    body: RenewLeaseRequest,
+    resultSchema: LeaseRenewed,
+    handler: async ({ service, getWriteCaller, params: { lease }, response }) => {
+      const { expires } = response.recordWriteAndGetOutcome(
+        await service.leases.renew(getWriteCaller(), lease),
+      )
       return { lease, expires: new Date(expires).toISOString() }
     },
   }),
@@ -45,9 +49,11 @@ export const leaseRoutes = [
     operationId: 'revokeLease',
     summary: 'Revoke a lease, and delete its keys',
     params: LeaseParams,
-    result: LeaseRevoked,
-    handler: async ({ service, changeCaller, params: { lease }, response }) => {
-      const { revision, deleted } = response.unwrapWrite(await service.leases.revoke(changeCaller(), lease))
+    resultSchema: LeaseRevoked,
+    handler: async ({ service, getWriteCaller, params: { lease }, response }) => {
+      const { revision, deleted } = response.recordWriteAndGetOutcome(
+        await service.leases.revoke(getWriteCaller(), lease),
+      )
       return { lease, revision, deleted }
     },
   }),
@@ -59,7 +65,7 @@ export const leaseRoutes = [
     operationId: 'listLeases',
     summary: 'List the leases of this token, or for an admin all leases',
     query: LeaseListQuery,
-    result: LeaseList,
+    resultSchema: LeaseList,
     handler: ({ service, permit, query }) => service.leases.list(permit, query),
   }),
 
@@ -71,7 +77,7 @@ export const leaseRoutes = [
     summary: 'Describe a lease with its keys',
     params: LeaseParams,
     query: ReadQuery,
-    result: LeaseDetails,
+    resultSchema: LeaseDetails,
     handler: ({ service, permit, params }) => service.leases.inspect(permit, params.lease),
   }),
 ]

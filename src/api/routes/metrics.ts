@@ -14,7 +14,7 @@ import { documentPlainText } from '../schemas/openapi.ts'
  * The metrics route checks its token against this node's own state (mode `local`), so that it works without a
  * leader. Operators need the metrics most when there is no leader.
  */
-const monitorRule: GateRule = { requiredAccess: 'monitor', mode: 'local' }
+const monitorRule: GateRule = { requiredAccess: 'monitor', authorizationMode: 'local' }
 
 export const metricsRoute = route({
   method: ['GET', 'HEAD'],
@@ -37,7 +37,7 @@ const docsPagePath = '/docs'
  * The documentation page needs no token, because a browser cannot send one when it loads a page. The page
  * shows only `/openapi.json`, which is open too.
  */
-const noTokenRule: GateRule = { requiredAccess: 'nothing', mode: 'local' }
+const noTokenRule: GateRule = { requiredAccess: 'nothing', authorizationMode: 'local' }
 
 /** The Content Security Policy: the page may load resources only from this server. */
 const docsPagePolicy = [

@@ -27,7 +27,7 @@ export const operationRoutes = [
     operationId: 'executeBatch',
     summary: 'Up to 1,000 independent operations, each as if sent alone',
     query: KeyReadQuery,
-    validatesItself: true,
+    handlerChecksRequestItself: true,
     openApi: documentJsonAndMsgpack(BatchRequest, BatchResponse),
     handler: ({ batchHandler, reply }) => batchHandler.serve(reply),
   }),
@@ -39,11 +39,11 @@ export const operationRoutes = [
     operationId: 'executeTransaction',
     summary: 'Execute a conditional transaction on any granted stores',
     query: StalenessQuery,
-    readsBody: true,
+    handlerReadsBody: true,
     openApi: documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
     handler: async (call) => {
-      const { service, changeCaller, query, openReservation, reply, response } = call
-      const { permit, idempotency } = changeCaller()
+      const { service, getWriteCaller, query, openReservation, reply, response } = call
+      const { permit, idempotency } = getWriteCaller()
       const staleness = parseStalenessOrThrow(query)
       const { format, fields } = await readOperationBody(response, permit, call, transactionFields)
       const rawTransaction = {
@@ -55,7 +55,7 @@ export const operationRoutes = [
         base64: format === 'json',
       })
       const respond = ({ results, ...fields }: { readonly results: readonly object[] }) =>
-        sendResults(hijackResponse(reply), format, { fields, results }).catch((thrown) =>
+        sendResults(hijackResponse(reply), format, { topLevelFields: fields, results }).catch((thrown) =>
           response.sendError(thrown),
         )
       // With `maxStale`, a transaction that only reads may be answered from this node's state. That shortcut
@@ -72,7 +72,7 @@ export const operationRoutes = [
         idempotency,
         openReservation,
       })
-      const { succeeded, revision, results } = response.unwrapWrite(writeReply)
+      const { succeeded, revision, results } = response.recordWriteAndGetOutcome(writeReply)
       const transactionResponse = { succeeded, revision, results: results.map(responseOfResult) }
       return respond(transactionResponse)
     },

@@ -19,8 +19,8 @@ import { CountQuery, ListQuery, RangeQuery } from '../schemas/keys.ts'
 import { documentPageOrStream } from '../schemas/openapi.ts'
 
 const rangeReadRule: GateRule = {
-  requiredAccess: { access: 'read', scope: 'range' },
-  mode: 'read',
+  requiredAccess: { access: 'read', mustCover: 'range' },
+  authorizationMode: 'read',
   repeatableParameters: ['delimiter'],
 }
 
@@ -49,7 +49,7 @@ export const rangeRoutes = [
     operationId: 'countKeys',
     summary: 'Count keys and their bytes',
     query: CountQuery,
-    result: KeyCount,
+    resultSchema: KeyCount,
     openApi: documentPageOrStream(KeyCount, CountLine),
     handler: ({ keyStreams, permit, query, reply }) =>
       keyStreams.countKeys(permit, reply, { ...rangeOf(query), limit: query.limit }),
@@ -59,16 +59,16 @@ export const rangeRoutes = [
     method: 'DELETE',
     url: '/v1/stores/:store/keys',
     rule: {
-      requiredAccess: { access: 'read-write', scope: 'range' },
-      mode: 'write',
+      requiredAccess: { access: 'read-write', mustCover: 'range' },
+      authorizationMode: 'write',
       supportsIdempotencyHeaders: true,
     },
     operationId: 'deleteRange',
     summary: 'Delete all keys of a range, at once',
     query: RangeQuery,
-    result: RangeDeleted,
-    handler: async ({ service, changeCaller, query, response }) => {
-      const { permit, idempotency } = changeCaller()
+    resultSchema: RangeDeleted,
+    handler: async ({ service, getWriteCaller, query, response }) => {
+      const { permit, idempotency } = getWriteCaller()
       const bounds = boundsOf(query)
       const isWholeStore = (bounds.prefix ?? bounds.start ?? bounds.end) === undefined
       const { all = false } = query
@@ -80,7 +80,7 @@ export const rangeRoutes = [
           'A range must have a prefix, start or end; all=true deletes every key of the store',
         )
       }
-      return response.unwrapWrite(await service.writes.deleteRange(permit, bounds, idempotency))
+      return response.recordWriteAndGetOutcome(await service.writes.deleteRange(permit, bounds, idempotency))
     },
   }),
 ]

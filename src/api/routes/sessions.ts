@@ -7,15 +7,15 @@ import { maxDataRouteBodyBytes, route } from '../route.ts'
 export const sessionRoute = route({
   method: 'POST',
   url: '/v1/sessions',
-  rule: { requiredAccess: 'data', mode: 'write' },
+  rule: { requiredAccess: 'data', authorizationMode: 'write' },
   operationId: 'openSession',
   summary: 'Open a session for exactly-once writes',
-  bodyLimit: maxDataRouteBodyBytes,
-  status: 201,
-  result: Session,
+  maxBodyBytes: maxDataRouteBodyBytes,
+  successStatus: 201,
+  resultSchema: Session,
   handler: async ({ service, permit, response }) => {
     const { session, reply } = await service.writes.openSession(permit)
-    response.unwrapWrite(reply)
+    response.recordWriteAndGetOutcome(reply)
     return { session }
   },
 })

@@ -15,7 +15,7 @@ import { ReadQuery, StoreParams } from '../schemas/keys.ts'
 
 export const adminWriteRule: GateRule = {
   requiredAccess: 'admin',
-  mode: 'write',
+  authorizationMode: 'write',
   supportsIdempotencyHeaders: true,
 }
 
@@ -27,7 +27,7 @@ export const storeRoutes = [
     operationId: 'getStore',
     summary: 'Describe a store, and check that the token may open it',
     query: ReadQuery,
-    result: StoreDescription,
+    resultSchema: StoreDescription,
     handler: ({ service, permit }) => service.admin.getStore(permit),
   }),
 
@@ -38,7 +38,7 @@ export const storeRoutes = [
     operationId: 'listStores',
     summary: 'The stores this token may open',
     query: ReadQuery,
-    result: StoreList,
+    resultSchema: StoreList,
     handler: async (call) => ({
       stores: await call.service.admin.listStores(call.permit, call.openReservation()),
     }),
@@ -51,11 +51,11 @@ export const storeRoutes = [
     operationId: 'createStore',
     summary: 'Create a store',
     body: NewStore,
-    status: 201,
-    result: StoreCreated,
-    handler: async ({ service, changeCaller, body, response }) => {
-      const { store, reply } = await service.admin.createStore(changeCaller(), body)
-      response.unwrapWrite(reply)
+    successStatus: 201,
+    resultSchema: StoreCreated,
+    handler: async ({ service, getWriteCaller, body, response }) => {
+      const { store, reply } = await service.admin.createStore(getWriteCaller(), body)
+      response.recordWriteAndGetOutcome(reply)
       return store
     },
   }),
@@ -68,10 +68,10 @@ export const storeRoutes = [
     summary: 'Change the default ttl, history or quotas of a store',
     params: StoreParams,
     body: SettingsPatch,
-    result: StoreUpdated,
-    handler: async ({ service, changeCaller, params: { store: name }, body, response }) => {
-      const { settings, reply } = await service.admin.updateStore(changeCaller(), name, body)
-      response.unwrapWrite(reply)
+    resultSchema: StoreUpdated,
+    handler: async ({ service, getWriteCaller, params: { store: name }, body, response }) => {
+      const { settings, reply } = await service.admin.updateStore(getWriteCaller(), name, body)
+      response.recordWriteAndGetOutcome(reply)
       return { name, ...settings }
     },
   }),
@@ -83,12 +83,12 @@ export const storeRoutes = [
     operationId: 'dropStore',
     summary: 'Drop a store with all its keys',
     params: StoreParams,
-    result: StoreDropped,
-    handler: async ({ service, changeCaller, params: { store: name }, response }) => {
+    resultSchema: StoreDropped,
+    handler: async ({ service, getWriteCaller, params: { store: name }, response }) => {
       // A path that ends in `/stores/` names no store, so it gets a 404. The router still matches that path,
       // with an empty store name.
       if (name === '') throw routeNotFoundError()
-      response.unwrapWrite(await service.admin.dropStore(changeCaller(), name))
+      response.recordWriteAndGetOutcome(await service.admin.dropStore(getWriteCaller(), name))
       return { name }
     },
   }),

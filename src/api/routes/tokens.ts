@@ -19,8 +19,8 @@ import { route } from '../route.ts'
 import {
   ExplainLoginRequest,
   LoginParams,
-  NewRotation,
   NewToken,
+  RotateTokenRequest,
   TokenParams,
   TokenUpdate,
 } from '../schemas/admin.ts'
@@ -28,7 +28,7 @@ import { ReadQuery } from '../schemas/keys.ts'
 
 const minterWriteRule: GateRule = {
   requiredAccess: 'minter',
-  mode: 'write',
+  authorizationMode: 'write',
   supportsIdempotencyHeaders: true,
 }
 
@@ -36,11 +36,11 @@ export const tokenRoutes = [
   route({
     method: 'GET',
     url: '/v1/me',
-    rule: { requiredAccess: 'any', mode: 'read' },
+    rule: { requiredAccess: 'any', authorizationMode: 'read' },
     operationId: 'getMe',
     summary: 'Describe the token of the request',
     query: ReadQuery,
-    result: Me,
+    resultSchema: Me,
     handler: async ({ service, permit }) => {
       const { name, principal, expires } = permit.token
       const { time, clockJump } = service.status
@@ -57,11 +57,11 @@ export const tokenRoutes = [
   route({
     method: 'GET',
     url: '/v1/tokens',
-    rule: { requiredAccess: 'minter', mode: 'read' },
+    rule: { requiredAccess: 'minter', authorizationMode: 'read' },
     operationId: 'listTokens',
     summary: 'List tokens; a service token sees those that it has minted',
     query: ReadQuery,
-    result: TokenList,
+    resultSchema: TokenList,
     handler: async ({ service, permit, openReservation }) => ({
       tokens: (await service.admin.listTokens(permit, openReservation())).map(describeToken),
     }),
@@ -74,11 +74,11 @@ export const tokenRoutes = [
     operationId: 'createToken',
     summary: 'Mint a token',
     body: NewToken,
-    status: 201,
-    result: TokenMinted,
-    handler: async ({ service, changeCaller, body, response }) => {
-      const { reply, expires, ...mintedToken } = await service.admin.mintToken(changeCaller(), body)
-      response.unwrapWrite(reply)
+    successStatus: 201,
+    resultSchema: TokenMinted,
+    handler: async ({ service, getWriteCaller, body, response }) => {
+      const { reply, expires, ...mintedToken } = await service.admin.mintToken(getWriteCaller(), body)
+      response.recordWriteAndGetOutcome(reply)
       return { name: body.name, ...mintedToken, ...expiryFieldOf(expires) }
     },
   }),
@@ -91,9 +91,11 @@ export const tokenRoutes = [
     summary: 'Change the grants or the TTL of a token; its secrets stay valid',
     params: TokenParams,
     body: TokenUpdate,
-    result: TokenUpdated,
-    handler: async ({ service, changeCaller, params: { name }, body, response }) => {
-      const { expires } = response.unwrapWrite(await service.admin.updateToken(changeCaller(), name, body))
+    resultSchema: TokenUpdated,
+    handler: async ({ service, getWriteCaller, params: { name }, body, response }) => {
+      const { expires } = response.recordWriteAndGetOutcome(
+        await service.admin.updateToken(getWriteCaller(), name, body),
+      )
       return { name, ...expiryFieldOf(expires) }
     },
   }),
@@ -105,9 +107,9 @@ export const tokenRoutes = [
     operationId: 'revokeToken',
     summary: 'Revoke a token and the tokens that it has minted',
     params: TokenParams,
-    result: TokenRevoked,
-    handler: async ({ service, changeCaller, params: { name }, response }) => {
-      response.unwrapWrite(await service.admin.revokeToken(changeCaller(), name))
+    resultSchema: TokenRevoked,
+    handler: async ({ service, getWriteCaller, params: { name }, response }) => {
+      response.recordWriteAndGetOutcome(await service.admin.revokeToken(getWriteCaller(), name))
       return { name }
     },
   }),
@@ -119,14 +121,14 @@ export const tokenRoutes = [
     operationId: 'rotateToken',
     summary: 'Give a token a new secret',
     params: TokenParams,
-    body: NewRotation,
-    result: TokenRotated,
-    handler: async ({ service, changeCaller, params: { name }, body, response }) => {
-      const { reply, tokenExpires, ...rotation } = await service.admin.rotateToken(changeCaller(), {
+    body: RotateTokenRequest,
+    resultSchema: TokenRotated,
+    handler: async ({ service, getWriteCaller, params: { name }, body, response }) => {
+      const { reply, tokenExpires, ...rotation } = await service.admin.rotateToken(getWriteCaller(), {
         ...body,
         name,
       })
-      const { expires } = response.unwrapWrite(reply)
+      const { expires } = response.recordWriteAndGetOutcome(reply)
       return {
         name,
         ...rotation,
@@ -139,11 +141,11 @@ export const tokenRoutes = [
   route({
     method: 'POST',
     url: '/v1/login/:rule',
-    rule: { requiredAccess: 'nothing', mode: 'write' },
+    rule: { requiredAccess: 'nothing', authorizationMode: 'write' },
     operationId: 'login',
     summary: 'Exchange a JWT, sent as the bearer token, for a secret',
     params: LoginParams,
-    result: LoggedIn,
+    resultSchema: LoggedIn,
     handler: async ({ service, gate, logger, request, params }) => {
       const login = await service.logins.login(
         params.rule,
@@ -161,12 +163,12 @@ export const tokenRoutes = [
   route({
     method: 'POST',
     url: '/v1/login/:rule/explain',
-    rule: { requiredAccess: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', authorizationMode: 'read' },
     operationId: 'explainLogin',
     summary: 'Say why a rule refuses a JWT, or what the JWT would get, without a login',
     params: LoginParams,
     body: ExplainLoginRequest,
-    result: LoginExplanation,
+    resultSchema: LoginExplanation,
     handler: ({ service, permit, params, body }) => service.logins.explain(permit, params.rule, body.jwt),
   }),
 ]

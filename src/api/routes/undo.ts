@@ -27,8 +27,8 @@ export const undoRoutes = [
     operationId: 'revertKeys',
     summary: 'Revert one page of keys to an earlier revision or time',
     query: RevertQuery,
-    bodyLimit: maxDataRouteBodyBytes,
-    result: RevertedKeys,
+    maxBodyBytes: maxDataRouteBodyBytes,
+    resultSchema: RevertedKeys,
     handler: ({ service, permit, query, request, openReservation }) => {
       // A revert takes its parameters from the query, and refuses any body. If the body were ignored, a
       // client that put `dryRun` there by mistake would get real writes.
@@ -41,11 +41,11 @@ export const undoRoutes = [
   route({
     method: 'POST',
     url: '/v1/stores/:store/restore',
-    rule: { requiredAccess: { access: 'read-write', scope: 'range' }, mode: 'write' },
+    rule: { requiredAccess: { access: 'read-write', mustCover: 'range' }, authorizationMode: 'write' },
     operationId: 'restoreKeys',
     summary: 'Write keys from a backup that differ from the current ones',
     query: RestoreQuery,
-    readsBody: true,
+    handlerReadsBody: true,
     openApi: documentJsonAndMsgpack(RestoreBody, RestoredKeys),
     handler: async (call) => {
       const { service, permit, query, openReservation, reply, response } = call

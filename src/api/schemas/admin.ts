@@ -111,9 +111,13 @@ export const NewToken = closedObject(
 
 const NewTtl = optionalText('The new TTL from now on, such as 90d, or `none`; by default the expiry stays')
 
-export const NewRotation = closedObject({ overlap: Type.Optional(Duration), ttl: NewTtl }, 'NewRotation', {
-  description: '`overlap`: how long earlier secrets stay valid at most; 0 by default',
-})
+export const RotateTokenRequest = closedObject(
+  { overlap: Type.Optional(Duration), ttl: NewTtl },
+  'NewRotation',
+  {
+    description: '`overlap`: how long earlier secrets stay valid at most; 0 by default',
+  },
+)
 
 const { admin, monitor, backup, stores, mint } = NewToken.properties
 

@@ -23,7 +23,7 @@ export const optionalFlag = (description: string): OptionalField<boolean> =>
   Type.Optional(Type.Boolean({ description }))
 
 /** The schema of an optional revision or log index. */
-export const optionalPosition = (description: string): OptionalField<number> =>
+export const optionalRevisionOrLogIndex = (description: string): OptionalField<number> =>
   Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description }))
 
 export const optionalLimit = (maximum: number, description: string): OptionalField<number> =>

@@ -4,12 +4,18 @@
 import * as Type from '../../protocol/json-schema.ts'
 import { countLimits, delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-import { closedObject, optionalFlag, optionalLimit, optionalPosition, optionalText } from './fields.ts'
+import {
+  closedObject,
+  optionalFlag,
+  optionalLimit,
+  optionalRevisionOrLogIndex,
+  optionalText,
+} from './fields.ts'
 
 export const StoreParams = Type.Object({ store: Type.String({ description: 'The name of a store' }) })
 
 const highestSeenParameter = (header: string) =>
-  optionalPosition(
+  optionalRevisionOrLogIndex(
     `With maxStale: the highest ${header} that the client has seen. A node that is behind it does a linearizable read`,
   )
 
@@ -31,7 +37,7 @@ const readParameters = {
         'linearizable (the default) reflects every write acknowledged before; stale answers from this node alone, even without a leader',
     }),
   ),
-  minRevision: optionalPosition('Wait until the node has applied this revision'),
+  minRevision: optionalRevisionOrLogIndex('Wait until the node has applied this revision'),
 }
 
 export const ReadQuery = closedObject(readParameters)
@@ -153,7 +159,7 @@ export const NewMember = closedObject(
   'NewMember',
 )
 
-export const HandoverRequest = closedObject(
+export const TransferLeadershipRequest = closedObject(
   { to: Type.String({ minLength: 1, description: 'The id of the new leader' }) },
   'HandoverRequest',
 )

@@ -10,7 +10,7 @@ export const LeaseParams = Type.Object({ lease: LeaseGranted.properties.lease })
 
 export const NewLease = closedObject({ ttl: Duration }, 'NewLease', { examples: [{ ttl: '10s' }] })
 
-export const Renewal = closedObject({}, 'Renewal', {
+export const RenewLeaseRequest = closedObject({}, 'Renewal', {
   description: 'The body is empty or absent, because a lease keeps its TTL',
 })
 

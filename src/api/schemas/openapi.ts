@@ -193,11 +193,11 @@ function headOperation(getOperation: OpenApiOperation): OpenApiOperation {
  * router's placeholder, and adds the route's request headers and its `OpenApiOverrides`.
  */
 function transformRoute(routeSchema: object, url: string): { schema: object; url: string } {
-  const { notes = {}, ...schema } = routeSchema as {
-    notes?: OpenApiOverrides
+  const { openApiOverrides = {}, ...schema } = routeSchema as {
+    openApiOverrides?: OpenApiOverrides
     params?: { properties: object; required: readonly string[] }
   }
-  const { headers = [], ...overrides } = notes
+  const { headers = [], ...overrides } = openApiOverrides
   const hasKey = url.includes('/keys/-')
   return {
     url: url.replace('/keys/-', '/keys/:key'),

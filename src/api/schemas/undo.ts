@@ -2,7 +2,7 @@
 
 import * as Type from '../../protocol/json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { closedObject, optionalFlag, optionalPosition, optionalText } from './fields.ts'
+import { closedObject, optionalFlag, optionalRevisionOrLogIndex, optionalText } from './fields.ts'
 
 const revertAndRestoreParameters = {
   includeExpired: optionalFlag("Also write values that have expired. They get the store's default TTL"),
@@ -16,7 +16,7 @@ export const RevertQuery = closedObject({
   to: Type.String({ description: 'A revision, or a time with its zone: 2027-01-31T12:00:00Z' }),
   by: optionalText('Only the changes of the token with this name'),
   includeMinted: optionalFlag('With `by`: also the changes of the tokens that it has minted'),
-  asOf: optionalPosition(
+  asOf: optionalRevisionOrLogIndex(
     'The revision that a dry run has returned. Keys that changed after this revision are skipped',
   ),
   cursor: optionalText('The cursor of the previous page. The query must stay the same'),
@@ -26,7 +26,7 @@ export const RevertQuery = closedObject({
 export const RestoreQuery = closedObject({
   prefix: optionalText('The prefix with which all keys must begin'),
   from: optionalText('The store in the backup, for the audit record'),
-  backupRevision: optionalPosition('The revision of the backup, for the audit record'),
+  backupRevision: optionalRevisionOrLogIndex('The revision of the backup, for the audit record'),
   continued: optionalFlag('An earlier request of this restore has made the audit entry'),
   cursor: optionalText(
     'In a dry run: the cursor of the previous response, so that its keys count against the quotas',

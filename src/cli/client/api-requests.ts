@@ -14,7 +14,7 @@ import { parseResponse, readBySchema } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,
   classifyResponse,
-  type Effect,
+  type RequestEffect,
   type RetryDecision,
 } from '../../sdk/transport/retry-rules.ts'
 import type { ClusterAccess } from './connection.ts'
@@ -30,16 +30,16 @@ export class ApiClient implements Disposable {
     this.#requester = new Requester({
       endpoints: parseEndpoints(endpoints),
       token,
-      timeoutMs: toMilliseconds(timeout, 'timeout'),
+      callTimeoutMs: toMilliseconds(timeout, 'timeout'),
       fetch: (url, requestInit) => globalThis.fetch(url, requestInit),
       random: Math.random,
       discover: false,
-      fewWrites: true,
+      usesIdempotencyKeysInsteadOfSession: true,
     })
   }
 
   get timeoutMs(): number {
-    return this.#requester.timeoutMs
+    return this.#requester.callTimeoutMs
   }
 
   /** Sends a request, and returns its JSON body. Rejects with the same errors as the SDK's methods. */
@@ -92,7 +92,7 @@ export type StreamedRequest = {
   readonly headers?: Readonly<Record<string, string>>
   /** Creates the stream of the request's body. It is called again for each attempt. */
   readonly body?: () => AsyncIterable<Uint8Array>
-  readonly effect: Effect
+  readonly effect: RequestEffect
 }
 
 export type StreamedResponse = { readonly response: Response; readonly endpoint: string }
@@ -113,9 +113,9 @@ export async function openStream(
     const endpoint = endpoints[attemptCount % endpoints.length] ?? ''
     const decision = await tryEndpoint(connection, request, endpoint)
     if (decision.type === 'opened') return decision
-    if (decision.type === 'failed' || decision.ambiguous) throw decision.error
+    if (decision.type === 'failed' || decision.mayHaveTakenEffect) throw decision.error
     // If every endpoint has refused with a permanent error, retrying does not help.
-    areAllRefusalsPermanent = areAllRefusalsPermanent && decision.permanent === true
+    areAllRefusalsPermanent = areAllRefusalsPermanent && decision.isPermanentAtEndpoint === true
     if (areAllRefusalsPermanent && attemptCount >= endpoints.length - 1) throw decision.error
     const pauseMs = Math.max(decision.pauseMs, attemptCount < endpoints.length - 1 ? 0 : 250)
     if (performance.now() + pauseMs > deadline) throw decision.error

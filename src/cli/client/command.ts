@@ -42,7 +42,9 @@ export async function withClientOf(
   options: ConnectionOptions,
   use: (client: RemoteClient) => Promise<void>,
 ): Promise<void> {
-  await using client = connectRemote(await connectionOf(options), { fewWrites: true })
+  await using client = connectRemote(await connectionOf(options), {
+    usesIdempotencyKeysInsteadOfSession: true,
+  })
   await use(client)
 }
 

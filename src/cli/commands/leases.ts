@@ -48,11 +48,11 @@ function addWriteSubcommands(leaseCommand: Command): void {
     .action((lease: string, options: LeaseOptions & { readonly keepAlive?: true }) =>
       withClientOf(options, async ({ restLeases }) => {
         const ttl = options.keepAlive && (await restLeases.inspect(lease, {})).ttl
-        const sentAt = performance.now()
+        const createRequestSentAt = performance.now()
         const expires = await restLeases.renew(lease, {})
         print(options, { lease, expires }, `expires ${expires}`)
         if (ttl !== undefined)
-          await renewUntilLost(restLeases, lease, { ttlMs: toMilliseconds(ttl, 'ttl'), sentAt })
+          await renewUntilLost(restLeases, lease, { ttlMs: toMilliseconds(ttl, 'ttl'), createRequestSentAt })
       }),
     )
 
@@ -105,11 +105,11 @@ function addReadSubcommands(leaseCommand: Command): void {
 async function renewUntilLost(
   leases: RestLeases,
   id: string,
-  leaseTiming: { readonly ttlMs: number; readonly sentAt: number },
+  leaseTiming: { readonly ttlMs: number; readonly createRequestSentAt: number },
 ): Promise<never> {
   const leaseLostSignal = new KeepAlive({
     ...leaseTiming,
-    subject: `The lease ${id}`,
+    leaseOrLockDescription: `The lease ${id}`,
     renew: (renewal) => leases.renew(id, renewal),
   }).signal
   if (!leaseLostSignal.aborted) await once(leaseLostSignal, 'abort')

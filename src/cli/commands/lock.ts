@@ -72,7 +72,9 @@ async function runWithLock(
   const foreground = options.foreground === true
   const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs, isCommandAServer: false })
   const { stopRequest } = supervisor
-  await using client = connectRemote(await findConnection(options, process.env), { fewWrites: false })
+  await using client = connectRemote(await findConnection(options, process.env), {
+    usesIdempotencyKeysInsteadOfSession: false,
+  })
   const holderDescription = `${hostname()}, process ${process.pid}`
   const waitAborter = new AbortController()
   if (wait !== '0s') client.open(store, { signal: waitAborter.signal }).catch(reportOutage)

@@ -55,7 +55,7 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
  * error, or undefined on success.
  */
 export async function checkQuorum(connection: ClusterAccess): Promise<TrivetError | undefined> {
-  await using client = connectRemote(connection, { fewWrites: true })
+  await using client = connectRemote(connection, { usesIdempotencyKeysInsteadOfSession: true })
   try {
     await client.me()
     return undefined
@@ -136,7 +136,10 @@ async function queryEndpoint(
   endpoint: string,
   timeout: number,
 ): Promise<EndpointView> {
-  await using client = connectRemote({ ...connection, timeout }, { fewWrites: true })
+  await using client = connectRemote(
+    { ...connection, timeout },
+    { usesIdempotencyKeysInsteadOfSession: true },
+  )
   try {
     return { endpoint, cluster: await client.cluster() }
   } catch (error) {

@@ -4,7 +4,7 @@
 import { type Command, Option } from 'commander'
 import type { KeyAction } from '../../protocol/undo.ts'
 import type { Store } from '../../sdk/store.ts'
-import { noCounts, writtenKeyCountOf } from '../../sdk/undo/counts.ts'
+import { writtenKeyCountOf, zeroUndoCounts } from '../../sdk/undo/counts.ts'
 import type { RevertOptions, RevertResult } from '../../sdk/undo/types.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
@@ -88,7 +88,7 @@ async function revertAllPrefixes(
   const revertPrefix = (
     prefix: string | undefined,
     { to, asOf }: Pick<Flags, 'to' | 'asOf'>,
-    earlierCounts = noCounts,
+    earlierCounts = zeroUndoCounts,
   ) =>
     store.revert({
       ...{ key, prefix, all, to, by, includeMinted, asOf, includeExpired, dryRun },

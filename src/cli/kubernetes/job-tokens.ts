@@ -104,7 +104,7 @@ async function* auditEntriesNewestFirst(admin: RemoteClient): AsyncGenerator<Aud
 }
 
 async function isSecretValid(connection: ClusterAccess): Promise<boolean> {
-  await using client = connectRemote(connection, { fewWrites: true })
+  await using client = connectRemote(connection, { usesIdempotencyKeysInsteadOfSession: true })
   try {
     await client.me()
     return true

@@ -104,7 +104,7 @@ async function runBackupJob(
 
 async function runSetupJob(options: SetupOptions): Promise<void> {
   const connection = await connectionOf(options)
-  await using admin = connectRemote(connection, { fewWrites: true })
+  await using admin = connectRemote(connection, { usesIdempotencyKeysInsteadOfSession: true })
   const revision = await revisionOnceServing(admin)
   // Restore before creating the backup token, without which no scheduled backup can run. A backup of the
   // still empty cluster would count toward `--keep`, and could cause a good backup to be deleted.

@@ -86,7 +86,10 @@ async function connectAdmin(endpoint: string): Promise<AdminClient> {
     throw new Error('TRIVET_ADMIN_TOKEN is not set, so use "trivet member" to change the members.')
   // Load the SDK lazily, because most nodes never need a client.
   const { connectRemote } = await import('../../sdk/client.ts')
-  return connectRemote({ endpoints: [endpoint], token, timeout: '10s' }, { fewWrites: true })
+  return connectRemote(
+    { endpoints: [endpoint], token, timeout: '10s' },
+    { usesIdempotencyKeysInsteadOfSession: true },
+  )
 }
 
 /**

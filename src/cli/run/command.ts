@@ -103,7 +103,9 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
     leftoverProcessGraceMs: graceMs,
     isCommandAServer: true,
   })
-  await using client = connectRemote(await findConnection(flags, process.env), { fewWrites: true })
+  await using client = connectRemote(await findConnection(flags, process.env), {
+    usesIdempotencyKeysInsteadOfSession: true,
+  })
   const mirror = await client
     .store(flags.store)
     .mirror({ prefix: flags.prefix, signal: supervisor.stopRequest, onError: reportMirrorError })

@@ -9,7 +9,7 @@ import { type KeyAction, lockKeyMarker } from '../../protocol/undo.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { clusterTimeOf } from '../../sdk/transport/responses.ts'
 import { readBackup } from '../../sdk/undo/backup-reader.ts'
-import { addPageToCounts, noCounts, writtenKeyCountOf } from '../../sdk/undo/counts.ts'
+import { addPageToCounts, writtenKeyCountOf, zeroUndoCounts } from '../../sdk/undo/counts.ts'
 import type { RestoreOptions, UndoCounts } from '../../sdk/undo/types.ts'
 import { print, withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
@@ -65,7 +65,7 @@ export function restoreStoreFromBackup(
         `${dryRun ? 'would create' : 'created'} the store ${targetStore} with the settings from the backup`,
       )
     }
-    let counts = noCounts
+    let counts = zeroUndoCounts
     const onProgress = async (keys: readonly KeyAction[], prefixCounts: UndoCounts) => {
       const listedKeys = dryRun ? keys : keys.filter(needsAttention)
       if (listedKeys.length > 0) progress.end()
@@ -116,7 +116,7 @@ async function planForNewStore(
   options: RestoreOptions & { readonly from: string; readonly prefix: string },
   now: number,
 ): Promise<UndoCounts> {
-  let counts = noCounts
+  let counts = zeroUndoCounts
   for await (const frame of readBackup(source, options)) {
     const keys = frame.keys.map(({ key, expires }): KeyAction => {
       if (key.includes(lockKeyMarker)) return { key, action: 'skip', reason: 'leased' }

@@ -11,7 +11,7 @@ import type { CallOptions } from '../types.ts'
  * rest is a safety margin, because the cluster's time may run up to 10% faster than the nodes' clocks
  * (`safety.md`, rule 23), and clocks drift.
  */
-const trustedTtlFraction = 0.8
+const assumedValidTtlFraction = 0.8
 const renewalsPerTtl = 3
 /** The pause after a failed renewal, as a fraction of the TTL. */
 const retryPauseTtlFraction = 1 / 30
@@ -38,10 +38,10 @@ export function hedgeDelayMsOf(ttlMs: number): number {
 
 type KeepAliveOptions = {
   /** Names the lease or lock in the signal's reason, such as `The lock "jobs"`. */
-  readonly subject: string
+  readonly leaseOrLockDescription: string
   readonly ttlMs: number
   /** The value of `performance.now()` just before the request that created the lease or key. */
-  readonly sentAt: number
+  readonly createRequestSentAt: number
   /** Sends one renewal. If the renewal fails with a permanent error, the owner's signal aborts. */
   readonly renew: (options: RenewalOptions) => Promise<unknown>
 }
@@ -56,7 +56,7 @@ export class KeepAlive {
    * Until this value of `performance.now()`, the lease or key cannot have expired, even if no further renewal
    * succeeds.
    */
-  #trustedUntil = 0
+  #assumedValidUntil = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   /** Why the last renewal failed. */
   #lastError: unknown
@@ -64,15 +64,15 @@ export class KeepAlive {
   constructor(options: KeepAliveOptions) {
     this.#options = options
     this.#ttlMs = Math.min(options.ttlMs, maxTimerMs)
-    this.#recordRenewal(options.sentAt)
-    void this.#renewUntilStopped(options.sentAt)
+    this.#recordRenewal(options.createRequestSentAt)
+    void this.#renewUntilStopped(options.createRequestSentAt)
   }
 
   /** Aborts as soon as the lease or key may have expired. */
   get signal(): AbortSignal {
     // Checks for the expiry here, and does not rely on the timer alone. After a pause of the process, the
     // owner may read the signal before the overdue timer has fired.
-    if (!this.#renewalAborter.signal.aborted && performance.now() >= this.#trustedUntil)
+    if (!this.#renewalAborter.signal.aborted && performance.now() >= this.#assumedValidUntil)
       this.#abortAsExpired()
     return this.#lossAborter.signal
   }
@@ -91,7 +91,7 @@ export class KeepAlive {
     if (this.#renewalAborter.signal.aborted) return
     this.stop()
     this.#lossAborter.abort(
-      new TrivetError(code, `${this.#options.subject} is lost: ${reasonText}`, { cause }),
+      new TrivetError(code, `${this.#options.leaseOrLockDescription} is lost: ${reasonText}`, { cause }),
     )
   }
 
@@ -119,11 +119,11 @@ export class KeepAlive {
   #recordRenewal(sentAt: number): void {
     if (this.#renewalAborter.signal.aborted) return
     this.#lastError = undefined
-    this.#trustedUntil = sentAt + this.#ttlMs * trustedTtlFraction
+    this.#assumedValidUntil = sentAt + this.#ttlMs * assumedValidTtlFraction
     clearTimeout(this.#timer)
     // The delay is rounded down, so that the timer never fires after the lease may have expired. The delay is
     // 0 if that time has already passed.
-    const remainingMs = Math.max(0, Math.floor(this.#trustedUntil - performance.now()))
+    const remainingMs = Math.max(0, Math.floor(this.#assumedValidUntil - performance.now()))
     this.#timer = setTimeout(() => this.#abortAsExpired(), remainingMs)
   }
 
@@ -136,7 +136,7 @@ export class KeepAlive {
   #abortAsExpired(): void {
     const cause = this.#lastError
     const causeText = cause instanceof Error ? ` (${cause.message})` : ''
-    const trustedMs = Math.round(this.#ttlMs * trustedTtlFraction)
-    this.abort('deadline-exceeded', `it could not be renewed within ${trustedMs} ms${causeText}`, cause)
+    const assumedValidMs = Math.round(this.#ttlMs * assumedValidTtlFraction)
+    this.abort('deadline-exceeded', `it could not be renewed within ${assumedValidMs} ms${causeText}`, cause)
   }
 }

@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { type Duration, toMilliseconds } from '../duration.ts'
 import { ttlText } from '../operations.ts'
-import type { Scope } from '../scope.ts'
+import type { LifecycleScope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
 import { hedgeDelayMsOf, KeepAlive, type RenewalOptions } from './keep-alive.ts'
 
@@ -42,7 +42,7 @@ export type LeaseBackend = {
 /** Creates a lease, which is revoked when the scope closes. `options.signal` aborts only the creation. */
 export async function acquireLease(
   backend: LeaseBackend,
-  scope: Scope,
+  scope: LifecycleScope,
   ttl: Duration,
   options: CallOptions,
 ): Promise<Lease> {
@@ -66,9 +66,9 @@ export async function acquireLease(
   }
   scope.throwIfClosed()
   const keepAlive = new KeepAlive({
-    subject: `The lease ${id}`,
+    leaseOrLockDescription: `The lease ${id}`,
     ttlMs,
-    sentAt,
+    createRequestSentAt: sentAt,
     renew: (renewalOptions) => backend.renew(id, renewalOptions),
   })
   let revocation: Promise<boolean> | undefined

@@ -7,7 +7,7 @@ import { isTransient } from '../failures.ts'
 import { type SetOperation, setOperation } from '../operations.ts'
 import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
 import { anySignal } from '../runtime.ts'
-import { Scope } from '../scope.ts'
+import { LifecycleScope } from '../scope.ts'
 import { sleep } from '../transport/sleep.ts'
 import type { CallOptions, Value } from '../types.ts'
 import { update } from '../update.ts'
@@ -51,20 +51,24 @@ const refusalPauseMs = 2000
 /** See `Store.register`. Closing `ownerScope` closes the registration. */
 export async function register(
   backend: Backend,
-  ownerScope: Scope,
+  ownerScope: LifecycleScope,
   { store, key, value }: { readonly store: string; readonly key: string; readonly value: Value },
   { ttl = '10s', contentType, onError, signal }: RegisterOptions,
 ): Promise<Registration> {
   const keyWrite = setOperation(store, key, value, { contentType })
   const reporter = new ErrorReporter(`the registration of ${JSON.stringify(key)} in ${store}`, onError)
   const ttlMs = toMilliseconds(ttl, 'ttl')
-  const registration = new KeyRegistration(backend, new Scope(ownerScope), { set: keyWrite, ttlMs, reporter })
+  const registration = new KeyRegistration(backend, new LifecycleScope(ownerScope), {
+    setOperation: keyWrite,
+    ttlMs,
+    reporter,
+  })
   await registration.start(signal)
   return registration
 }
 
 type RegistrationTask = {
-  readonly set: SetOperation
+  readonly setOperation: SetOperation
   readonly ttlMs: number
   readonly reporter: ErrorReporter
 }
@@ -74,14 +78,18 @@ class KeyRegistration implements Registration {
   readonly signal: AbortSignal
   readonly #backend: Backend
   /** Every lease of this registration is acquired in this scope, so closing the scope revokes the leases. */
-  readonly #scope: Scope
+  readonly #scope: LifecycleScope
   readonly #setOperation: SetOperation
   readonly #ttlMs: number
   readonly #reporter: ErrorReporter
   readonly #revisionGuard: RevisionGuard
   readonly #refusalAborter = new AbortController()
 
-  constructor(backend: Backend, scope: Scope, { set: keyWrite, ttlMs, reporter }: RegistrationTask) {
+  constructor(
+    backend: Backend,
+    scope: LifecycleScope,
+    { setOperation: keyWrite, ttlMs, reporter }: RegistrationTask,
+  ) {
     this.key = keyWrite.key
     this.signal = anySignal(scope.signal, this.#refusalAborter.signal)
     this.#backend = backend

@@ -6,7 +6,7 @@ import { isTransient, isTrivetError } from '../failures.ts'
 import { checkOptions } from '../options.ts'
 import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
 import { anySignal } from '../runtime.ts'
-import type { Scope } from '../scope.ts'
+import type { LifecycleScope } from '../scope.ts'
 import { sleep } from '../transport/sleep.ts'
 import { isLockLostError } from './fence.ts'
 import { acquireLock, type Lock, type LockOptions } from './lock.ts'
@@ -24,7 +24,11 @@ export type CampaignOptions = Omit<LockOptions, 'wait'> & {
   readonly onError?: ErrorHandler | undefined
 }
 
-type CampaignContext = { readonly backend: Backend; readonly queue: LockQueue; readonly scope: Scope }
+type CampaignContext = {
+  readonly backend: Backend
+  readonly queue: LockQueue
+  readonly scope: LifecycleScope
+}
 
 /** The average pause before the next attempt. */
 const retryPauseMs = 1000

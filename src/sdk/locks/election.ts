@@ -3,11 +3,11 @@
 import type { Backend } from '../backend.ts'
 import { checkOptions } from '../options.ts'
 import { anySignal } from '../runtime.ts'
-import type { Scope } from '../scope.ts'
+import type { LifecycleScope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
 import { type CampaignOptions, campaign } from './campaign.ts'
 import { acquireLock, type Lock, type LockOptions } from './lock.ts'
-import { type Holder, LockQueue } from './queue.ts'
+import { LockQueue, type TicketWithHolderValue } from './queue.ts'
 
 export type Leader = {
   /** The `value` that the leader has passed to `run` or `campaign`, such as its address. */
@@ -59,10 +59,14 @@ export interface Election {
 
 export class NamedElection implements Election {
   readonly #backend: Backend
-  readonly #scope: Scope
+  readonly #scope: LifecycleScope
   readonly #queue: LockQueue
 
-  constructor(backend: Backend, lock: { readonly store: string; readonly name: string }, scope: Scope) {
+  constructor(
+    backend: Backend,
+    lock: { readonly store: string; readonly name: string },
+    scope: LifecycleScope,
+  ) {
     this.#backend = backend
     this.#scope = scope
     this.#queue = new LockQueue(backend, lock)
@@ -86,7 +90,7 @@ export class NamedElection implements Election {
   async leader(options: CallOptions = {}): Promise<Leader | undefined> {
     checkOptions('this call', options)
     this.#scope.throwIfClosed()
-    const [holder] = await this.#queue.listAll(options)
+    const [holder] = await this.#queue.listAllTickets(options)
     return leaderOf(holder)
   }
 
@@ -97,6 +101,6 @@ export class NamedElection implements Election {
   }
 }
 
-function leaderOf(holder: Holder | undefined): Leader | undefined {
+function leaderOf(holder: TicketWithHolderValue | undefined): Leader | undefined {
   return holder === undefined ? undefined : { value: holder.value, token: holder.revision }
 }

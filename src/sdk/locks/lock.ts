@@ -7,7 +7,7 @@ import { type Duration, toMilliseconds } from '../duration.ts'
 import type { TransactionCondition } from '../operations.ts'
 import { checkOptions } from '../options.ts'
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
-import type { Scope } from '../scope.ts'
+import type { LifecycleScope } from '../scope.ts'
 import type { CallOptions } from '../types.ts'
 import type { OwnTicket } from './own-ticket.ts'
 import type { LockQueue } from './queue.ts'
@@ -71,14 +71,23 @@ const maxTtlMs = 86_400_000
 const maxWaitMs = 2 ** 31 - 1
 
 /** For each client and lock, a promise that resolves when all callers so far have joined the lock's queue. */
-const pendingJoins = new WeakMap<Scope, Map<string, Promise<unknown>>>()
+const pendingJoins = new WeakMap<LifecycleScope, Map<string, Promise<unknown>>>()
 
 /** See `Store.lock`. Closing the scope ends the wait, or releases the lock. */
-export async function acquireLock(queue: LockQueue, scope: Scope, options: LockOptions): Promise<Lock> {
+export async function acquireLock(
+  queue: LockQueue,
+  scope: LifecycleScope,
+  options: LockOptions,
+): Promise<Lock> {
   checkOptions('lock', options)
   scope.throwIfClosed()
-  const { value = '', signal } = options
-  const waiter = new LockWaiter(queue, { value, signal, ttlMs: ttlMsOf(options), waitMs: waitMsOf(options) })
+  const { value: holderValue = '', signal } = options
+  const waiter = new LockWaiter(queue, {
+    holderValue,
+    signal,
+    ttlMs: ttlMsOf(options),
+    waitMs: waitMsOf(options),
+  })
   const acquisition = waiter.acquire(orderJoinAfterEarlierCallers(queue, scope.root))
   const removeCloseHandler = scope.onClose(async (reason) => {
     waiter.cancel(reason)
@@ -102,8 +111,8 @@ export async function acquireLock(queue: LockQueue, scope: Scope, options: LockO
  * order of their calls. Returns what this caller must wait for, and the function that lets the next caller
  * join.
  */
-function orderJoinAfterEarlierCallers({ store, name }: LockQueue, clientScope: Scope): JoinOrder {
-  if (hasIsolatedRequests) return { previous: undefined, done: () => {} }
+function orderJoinAfterEarlierCallers({ store, name }: LockQueue, clientScope: LifecycleScope): JoinOrder {
+  if (hasIsolatedRequests) return { earlierCallersJoined: undefined, onJoined: () => {} }
   const joinsByLock = pendingJoins.get(clientScope) ?? new Map<string, Promise<unknown>>()
   const lockId = `${store}/${name}`
   const earlierCallersJoined = joinsByLock.get(lockId)
@@ -112,7 +121,7 @@ function orderJoinAfterEarlierCallers({ store, name }: LockQueue, clientScope: S
     if (joinsByLock.get(lockId) === allCallersJoined) joinsByLock.delete(lockId)
   })
   pendingJoins.set(clientScope, joinsByLock.set(lockId, allCallersJoined))
-  return { previous: earlierCallersJoined, done: resolve }
+  return { earlierCallersJoined, onJoined: resolve }
 }
 
 function ttlMsOf({ ttl = '15s' }: LockOptions): number {
@@ -144,7 +153,7 @@ class HeldLock implements Lock {
 
   constructor(queue: LockQueue, ticket: OwnTicket, onReleased: () => void) {
     this.name = queue.name
-    this.check = queue.condition(ticket)
+    this.check = queue.ticketExistsCondition(ticket)
     this.#onReleased = onReleased
     this.#ticket = ticket
   }

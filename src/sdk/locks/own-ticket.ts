@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { KeepAlive, type RenewalOptions } from '../leases/keep-alive.ts'
-import type { LockQueue, Ticket, TicketLink } from './queue.ts'
+import type { LockQueue, LockQueueTicket, PredecessorLink } from './queue.ts'
 
 /**
  * How long the client tries to delete a key that a failed call may have left in a lock's queue. If that
@@ -12,31 +12,35 @@ import type { LockQueue, Ticket, TicketLink } from './queue.ts'
 const leftoverDeleteTimeoutMs = 1000
 
 /** `sentAt` is the value of `performance.now()` just before the key was written. */
-type TicketOptions = Ticket & { readonly link: TicketLink; readonly ttlMs: number; readonly sentAt: number }
+type TicketOptions = LockQueueTicket & {
+  readonly predecessorLink: PredecessorLink
+  readonly ttlMs: number
+  readonly sentAt: number
+}
 
-export class OwnTicket implements Ticket {
+export class OwnTicket implements LockQueueTicket {
   readonly #queue: LockQueue
   readonly key: string
   /**
    * Points to the ticket that this client waits for, if the queue is long enough to use links (`queue.ts`).
    * When this client leaves the queue, it passes the link on to the client behind it.
    */
-  link: TicketLink
+  predecessorLink: PredecessorLink
   /** The revision of the key, which renewals do not change. Later tickets have larger revisions. */
   readonly revision: number
   readonly #keepAlive: KeepAlive
   #releaseResult: Promise<boolean> | undefined
 
-  constructor(queue: LockQueue, { key, revision, link, ttlMs, sentAt }: TicketOptions) {
+  constructor(queue: LockQueue, { key, revision, predecessorLink, ttlMs, sentAt }: TicketOptions) {
     this.#queue = queue
     this.key = key
     this.revision = revision
-    this.link = link
-    const subject = `The lock ${JSON.stringify(queue.name)}`
+    this.predecessorLink = predecessorLink
+    const lockDescription = `The lock ${JSON.stringify(queue.name)}`
     this.#keepAlive = new KeepAlive({
-      subject,
+      leaseOrLockDescription: lockDescription,
       ttlMs,
-      sentAt,
+      createRequestSentAt: sentAt,
       renew: (renewalOptions) => this.#renew(ttlMs, renewalOptions),
     })
   }
@@ -73,7 +77,7 @@ export class OwnTicket implements Ticket {
   }
 
   /** Ends the renewals without deleting the key. */
-  stop(): void {
+  stopRenewals(): void {
     this.#keepAlive.stop()
   }
 
@@ -86,9 +90,9 @@ export class OwnTicket implements Ticket {
   }
 
   async #deleteKey(): Promise<boolean> {
-    this.stop()
+    this.stopRenewals()
     try {
-      return await this.#queue.remove(this, this.link)
+      return await this.#queue.removeTicket(this, this.predecessorLink)
     } catch (error) {
       if (error instanceof TrivetError) return false
       throw error
@@ -109,7 +113,7 @@ export class OwnTicket implements Ticket {
 /** Tries to delete a key that a failed call may have left in the queue. Never rejects. */
 export async function deleteLeftoverKey(queue: LockQueue, key: string): Promise<void> {
   try {
-    await queue.delete(key, { signal: AbortSignal.timeout(leftoverDeleteTimeoutMs) })
+    await queue.deleteKey(key, { signal: AbortSignal.timeout(leftoverDeleteTimeoutMs) })
   } catch {
     // Ignores the error, because the caller already has an error to report, and the key expires by itself.
   }

@@ -21,16 +21,16 @@ import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
 import { withoutWriteOrder } from '../write-order.ts'
 
 /** A client's entry in the queue of a lock: its key, and the key's revision, which gives its position. */
-export type Ticket = Pick<EntryHead, 'key' | 'revision'>
+export type LockQueueTicket = Pick<EntryHead, 'key' | 'revision'>
 
-export type Holder = Ticket & { readonly value: string }
+export type TicketWithHolderValue = LockQueueTicket & { readonly value: string }
 
 /**
  * Points from a ticket to the nearest linked ticket ahead of it in the queue. `none` means that there is no
  * such ticket, and `unknown` means that the client must list the queue to find out. New tickets join at the
  * end, so no ticket can come between the two later.
  */
-export type TicketLink = Ticket | 'none' | 'unknown'
+export type PredecessorLink = LockQueueTicket | 'none' | 'unknown'
 
 export type NewTicket = { readonly key: string; readonly value: string; readonly ttlMs: number }
 
@@ -67,7 +67,7 @@ export class LockQueue {
   }
 
   /** Returns the key for a new ticket. The key is random, so that no other client has the same key. */
-  newKey(ticketKind: 'plain' | 'linked'): string {
+  newTicketKey(ticketKind: 'plain' | 'linked'): string {
     const randomBytes = crypto.getRandomValues(new Uint8Array(12))
     const id = Array.from(randomBytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
     return this.#prefix + (ticketKind === 'linked' ? `-${id}` : id)
@@ -77,11 +77,11 @@ export class LockQueue {
    * Adds a ticket at the end of the queue. The same write deletes `obsoleteKeys`, which are the tickets of
    * this caller's earlier attempts.
    */
-  async add(
+  async addTicket(
     { key, value, ttlMs }: NewTicket,
     obsoleteKeys: readonly string[],
     options: CallOptions,
-  ): Promise<{ readonly revision: number; readonly link: TicketLink }> {
+  ): Promise<{ readonly revision: number; readonly predecessorLink: PredecessorLink }> {
     const { store } = this
     const setTicket = op.set(store, key, value, { ttl: ttlMs })
     const linkOperations = this.#isLinked(key)
@@ -96,7 +96,7 @@ export class LockQueue {
       ...obsoleteKeys.map((obsoleteKey) => op.delete(store, obsoleteKey)),
     ]
     if (onSuccess.length === 1)
-      return { revision: (await this.#backend.run(setTicket, options)).revision, link: 'unknown' }
+      return { revision: (await this.#backend.run(setTicket, options)).revision, predecessorLink: 'unknown' }
     try {
       // This transaction is exempt from the client's order of writes. Joins and releases all write the tail
       // key, so a release would otherwise wait for every caller of this client that is joining. The queue
@@ -106,15 +106,16 @@ export class LockQueue {
         withoutWriteOrder(options),
       )
       const tailEntry = results[0]?.op === 'get' ? results[0].entry : undefined
-      return { revision, link: tailEntry === undefined ? 'unknown' : this.#parseLink(tailEntry) }
+      return { revision, predecessorLink: tailEntry === undefined ? 'unknown' : this.#parseLink(tailEntry) }
     } catch (error) {
-      if (error instanceof ForgottenReads) return { revision: error.transacted.revision, link: 'unknown' }
+      if (error instanceof ForgottenReads)
+        return { revision: error.transacted.revision, predecessorLink: 'unknown' }
       throw error
     }
   }
 
   /** Rejects with `condition-failed` or `no-such-key` when the ticket is gone. */
-  async renew({ key, revision }: Ticket, ttlMs: number, options: RenewalOptions): Promise<void> {
+  async renew({ key, revision }: LockQueueTicket, ttlMs: number, options: RenewalOptions): Promise<void> {
     await this.#backend.run({ ...op.touch(this.store, key, { ttl: ttlMs }), ifRevision: revision }, options)
   }
 
@@ -122,15 +123,15 @@ export class LockQueue {
    * Deletes a ticket, and tells the next client in the queue which ticket to wait for instead. Resolves with
    * whether the ticket existed.
    */
-  async remove({ key, revision }: Ticket, link: TicketLink): Promise<boolean> {
+  async removeTicket({ key, revision }: LockQueueTicket, predecessorLink: PredecessorLink): Promise<boolean> {
     const { store } = this
     const deleteTicket = op.delete(store, key)
-    if (this.#isLinked(key) && link !== 'unknown') {
+    if (this.#isLinked(key) && predecessorLink !== 'unknown') {
       const handoverTransaction = {
         conditions: [check.revision(store, this.#tailKey, revision)],
         onSuccess: [op.delete(store, this.#tailKey), deleteTicket],
         onFailure: [
-          op.set(store, `${key}/next`, '', { expires: 1, contentType: this.#formatLink(link) }),
+          op.set(store, `${key}/next`, '', { expires: 1, contentType: this.#formatLink(predecessorLink) }),
           deleteTicket,
         ],
       }
@@ -148,17 +149,17 @@ export class LockQueue {
     return (await this.#backend.run({ ...deleteTicket, ifRevision: revision }, {})).deleted
   }
 
-  async delete(key: string, options: CallOptions): Promise<void> {
+  async deleteKey(key: string, options: CallOptions): Promise<void> {
     await this.#backend.run(op.delete(this.store, key), options)
   }
 
   /** The condition that the ticket still exists. */
-  condition({ key, revision }: Ticket): TransactionCondition {
+  ticketExistsCondition({ key, revision }: LockQueueTicket): TransactionCondition {
     return check.revision(this.store, key, revision)
   }
 
   /** Resolves when the cluster has reached the revision of this ticket. */
-  async waitForRevisionOf({ key, revision }: Ticket, { signal }: CallOptions): Promise<void> {
+  async waitForRevisionOf({ key, revision }: LockQueueTicket, { signal }: CallOptions): Promise<void> {
     await this.#backend.run(op.exists(this.store, key), { minRevision: revision, signal })
   }
 
@@ -166,8 +167,8 @@ export class LockQueue {
    * Lists all tickets, oldest first. Resolves with undefined if the queue is longer than
    * `maxUnlinkedQueueLength`.
    */
-  async listShort({ signal }: CallOptions): Promise<readonly Ticket[] | undefined> {
-    const rows: Ticket[] = []
+  async listTicketsIfQueueIsShort({ signal }: CallOptions): Promise<readonly LockQueueTicket[] | undefined> {
+    const rows: LockQueueTicket[] = []
     const query = { prefix: this.#prefix, values: false, limit: maxUnlinkedQueueLength + 1, signal }
     for await (const row of this.#backend.list(this.store, query)) {
       rows.push(row)
@@ -180,7 +181,10 @@ export class LockQueue {
    * Lists the plain (unlinked) tickets, oldest first. The caller's own ticket is included even if it is
    * linked, provided that it still exists.
    */
-  async listPlain(ownTicket: Ticket, { signal }: CallOptions): Promise<readonly Ticket[]> {
+  async listUnlinkedTickets(
+    ownTicket: LockQueueTicket,
+    { signal }: CallOptions,
+  ): Promise<readonly LockQueueTicket[]> {
     const [plainTickets, ownTicketRead] = await Promise.all([
       this.#listTickets({ start: `${this.#prefix}.`, signal }),
       this.#isLinked(ownTicket.key)
@@ -193,12 +197,12 @@ export class LockQueue {
   }
 
   /** Lists all tickets, oldest first. */
-  listAll({ signal }: CallOptions): Promise<readonly Holder[]> {
+  listAllTickets({ signal }: CallOptions): Promise<readonly TicketWithHolderValue[]> {
     return this.#listTickets({ signal })
   }
 
   /** Finds the nearest linked ticket before the caller's ticket, in a list of all tickets. */
-  linkOf(ownTicket: Ticket, tickets: readonly Ticket[]): TicketLink {
+  findPredecessorLink(ownTicket: LockQueueTicket, tickets: readonly LockQueueTicket[]): PredecessorLink {
     return (
       tickets.findLast(({ key, revision }) => revision < ownTicket.revision && this.#isLinked(key)) ?? 'none'
     )
@@ -209,7 +213,7 @@ export class LockQueue {
    * caller must wait for next. Only that one ticket is watched, so changes of other tickets do not wake the
    * caller.
    */
-  async waitUntilGone({ key, revision }: Ticket, { signal }: CallOptions): Promise<TicketLink> {
+  async waitUntilGone({ key, revision }: LockQueueTicket, { signal }: CallOptions): Promise<PredecessorLink> {
     let ticketExists = false
     for await (const event of this.#backend.watch(this.store, { prefix: key, snapshot: true, signal })) {
       // A `progress` event ends the snapshot. If the ticket was not in the snapshot, it is already gone.
@@ -223,11 +227,13 @@ export class LockQueue {
   }
 
   /** Yields the current holder, and then each new holder. Yields undefined while the queue is empty. */
-  async *holders({ signal }: CallOptions): AsyncGenerator<Holder | undefined, void, undefined> {
+  async *holders({
+    signal,
+  }: CallOptions): AsyncGenerator<TicketWithHolderValue | undefined, void, undefined> {
     // The map is kept in the order of revisions, so that its first entry is the lock's holder. The snapshot
     // arrives in key order, and is sorted once. Later events arrive in the order of their revisions, and are
     // appended.
-    let tickets = new Map<string, Holder>()
+    let tickets = new Map<string, TicketWithHolderValue>()
     let isSnapshotLoaded = false
     let lastYieldedRevision: number | undefined
     for await (const event of this.#backend.watch(this.store, {
@@ -254,8 +260,8 @@ export class LockQueue {
     }
   }
 
-  async #listTickets(options: KeysOptions): Promise<Holder[]> {
-    const tickets: Holder[] = []
+  async #listTickets(options: KeysOptions): Promise<TicketWithHolderValue[]> {
+    const tickets: TicketWithHolderValue[] = []
     for await (const row of this.#backend.list(this.store, {
       ...options,
       prefix: this.#prefix,
@@ -293,17 +299,21 @@ export class LockQueue {
     return `${linkContentType};id=${id}${link.revision === undefined ? '' : `;revision=${link.revision}`}`
   }
 
-  #parseLink(entry: EntryHead): TicketLink {
+  #parseLink(entry: EntryHead): PredecessorLink {
     if (entry.contentType === linkContentType) return 'none'
     const [, id, revision = entry.revision] = /;id=(-\w+)(?:;revision=(\d+))?$/.exec(entry.contentType) ?? []
     return id === undefined ? 'unknown' : { key: this.#prefix + id, revision: Number(revision) }
   }
 }
 
-function byRevision(one: Ticket, other: Ticket): number {
+function byRevision(one: LockQueueTicket, other: LockQueueTicket): number {
   return one.revision - other.revision
 }
 
-function holderOf({ key, revision, value }: Ticket & { readonly value?: Uint8Array }): Holder {
+function holderOf({
+  key,
+  revision,
+  value,
+}: LockQueueTicket & { readonly value?: Uint8Array }): TicketWithHolderValue {
   return { key, revision, value: new TextDecoder().decode(value) }
 }

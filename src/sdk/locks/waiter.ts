@@ -6,10 +6,10 @@ import { isTransient } from '../failures.ts'
 import { anySignal } from '../runtime.ts'
 import { abortable, sleep } from '../transport/sleep.ts'
 import { deleteLeftoverKey, OwnTicket } from './own-ticket.ts'
-import type { LockQueue, Ticket } from './queue.ts'
+import type { LockQueue, LockQueueTicket } from './queue.ts'
 
 export type WaiterOptions = {
-  readonly value: string
+  readonly holderValue: string
   readonly ttlMs: number
   readonly waitMs: number
   readonly signal: AbortSignal | undefined
@@ -19,7 +19,10 @@ export type WaiterOptions = {
  * Makes the callers of one client join a lock's queue in the order of their calls. A caller joins after
  * `previous` has resolved, and then calls `done` to let the next caller join.
  */
-export type JoinOrder = { readonly previous: Promise<unknown> | undefined; readonly done: () => void }
+export type JoinOrder = {
+  readonly earlierCallersJoined: Promise<unknown> | undefined
+  readonly onJoined: () => void
+}
 
 /** The pause between two attempts while the cluster is unavailable. */
 const retryPauseMs = 250
@@ -43,7 +46,7 @@ export class LockWaiter {
    * The keys that this caller's earlier attempts may have left in the queue. Nobody renews them, but they
    * block the queue until they are deleted or expire.
    */
-  #obsoleteKeys: string[] = []
+  #obsoleteTicketKeys: string[] = []
 
   constructor(queue: LockQueue, options: WaiterOptions) {
     this.#queue = queue
@@ -57,7 +60,7 @@ export class LockWaiter {
   }
 
   /** Resolves with the ticket once it holds the lock. */
-  async acquire({ previous: earlierCallersJoined, done: onJoined }: JoinOrder): Promise<OwnTicket> {
+  async acquire({ earlierCallersJoined, onJoined }: JoinOrder): Promise<OwnTicket> {
     const { waitMs } = this.#options
     const timer = Number.isFinite(waitMs) ? setTimeout(() => this.#timeoutAborter.abort(), waitMs) : undefined
     if (waitMs === 0) this.#timeoutAborter.abort()
@@ -82,7 +85,7 @@ export class LockWaiter {
     } catch (error) {
       await Promise.all([
         this.#ticket?.release(),
-        ...this.#obsoleteKeys.map((key) => deleteLeftoverKey(this.#queue, key)),
+        ...this.#obsoleteTicketKeys.map((key) => deleteLeftoverKey(this.#queue, key)),
       ])
       throw error
     } finally {
@@ -98,12 +101,12 @@ export class LockWaiter {
     try {
       if (!this.#timeoutAborter.signal.aborted) {
         const tickets = await this.#retryDuringOutage(
-          (signal) => this.#queue.listShort({ signal }),
+          (signal) => this.#queue.listTicketsIfQueueIsShort({ signal }),
           signalUntilTicketLost(),
         )
         if (tickets === undefined) ticket = await this.#joinQueue('linked')
         else if (predecessorOf(ticket, tickets) === undefined) return ticket
-        else ticket.link = this.#queue.linkOf(ticket, tickets)
+        else ticket.predecessorLink = this.#queue.findPredecessorLink(ticket, tickets)
         onJoined()
         const waitUntilFirst = (signal: AbortSignal) => this.#waitUntilFirst(ticket, signal)
         if (
@@ -123,24 +126,26 @@ export class LockWaiter {
 
   /** Adds a new ticket to the queue, which replaces the caller's current ticket. */
   #joinQueue(ticketKind: 'plain' | 'linked'): Promise<OwnTicket> {
-    const { value, ttlMs, signal } = this.#options
-    if (this.#ticket !== undefined) this.#obsoleteKeys.push(this.#ticket.key)
-    this.#ticket?.stop()
+    const { holderValue: value, ttlMs, signal } = this.#options
+    if (this.#ticket !== undefined) this.#obsoleteTicketKeys.push(this.#ticket.key)
+    this.#ticket?.stopRenewals()
     this.#ticket = undefined
     return this.#retryDuringOutage(async () => {
-      const key = this.#queue.newKey(ticketKind)
+      const key = this.#queue.newTicketKey(ticketKind)
       // The TTL is counted from before the request, because the cluster cannot have started it any earlier.
       const sentAt = performance.now()
       try {
         // This write gets only the caller's signal, so closing the store does not abort it. After an abort
         // the waiter would delete the key, and that delete could arrive before the write.
-        const addedTicket = await this.#queue.add({ key, value, ttlMs }, this.#obsoleteKeys, { signal })
-        this.#obsoleteKeys = []
+        const addedTicket = await this.#queue.addTicket({ key, value, ttlMs }, this.#obsoleteTicketKeys, {
+          signal,
+        })
+        this.#obsoleteTicketKeys = []
         this.#ticket = new OwnTicket(this.#queue, { key, ttlMs, sentAt, ...addedTicket })
         return this.#ticket
       } catch (error) {
         if (error instanceof TrivetError && error.outcome === 'unknown')
-          this.#obsoleteKeys = [...this.#obsoleteKeys, key].slice(-maxObsoleteKeys)
+          this.#obsoleteTicketKeys = [...this.#obsoleteTicketKeys, key].slice(-maxObsoleteKeys)
         throw error
       }
     }, this.#signal)
@@ -148,14 +153,14 @@ export class LockWaiter {
 
   async #waitUntilFirst(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
     const queue = this.#queue
-    while (ticket.link !== 'none') {
-      ticket.link =
-        ticket.link === 'unknown'
-          ? queue.linkOf(ticket, await queue.listAll({ signal }))
-          : await queue.waitUntilGone(ticket.link, { signal })
+    while (ticket.predecessorLink !== 'none') {
+      ticket.predecessorLink =
+        ticket.predecessorLink === 'unknown'
+          ? queue.findPredecessorLink(ticket, await queue.listAllTickets({ signal }))
+          : await queue.waitUntilGone(ticket.predecessorLink, { signal })
     }
     for (;;) {
-      const predecessor = predecessorOf(ticket, await queue.listPlain(ticket, { signal }))
+      const predecessor = predecessorOf(ticket, await queue.listUnlinkedTickets(ticket, { signal }))
       if (predecessor === undefined) return
       await queue.waitUntilGone(predecessor, { signal })
     }
@@ -166,8 +171,8 @@ export class LockWaiter {
    * `condition-failed` with a message that names the holder.
    */
   async #requireFirstInQueue(ticket: OwnTicket, signal: AbortSignal): Promise<void> {
-    const tickets = await this.#queue.listAll({ signal })
-    ticket.link = this.#queue.linkOf(ticket, tickets)
+    const tickets = await this.#queue.listAllTickets({ signal })
+    ticket.predecessorLink = this.#queue.findPredecessorLink(ticket, tickets)
     const [holder] = tickets
     if (predecessorOf(ticket, tickets) === undefined || holder === undefined) return
     const { waitMs } = this.#options
@@ -217,7 +222,7 @@ export class LockWaiter {
  * Returns the ticket directly before `ticket`, or undefined if `ticket` is first. Throws the reason of the
  * ticket's signal if the list lacks the ticket.
  */
-function predecessorOf(ticket: OwnTicket, tickets: readonly Ticket[]): Ticket | undefined {
+function predecessorOf(ticket: OwnTicket, tickets: readonly LockQueueTicket[]): LockQueueTicket | undefined {
   const index = tickets.findIndex(({ key, revision }) => key === ticket.key && revision === ticket.revision)
   if (index === -1) ticket.markLost()
   ticket.signal.throwIfAborted()

@@ -12,7 +12,7 @@
 export type Instant = { readonly monotonic: number; readonly wall: number }
 
 /** A linearizable read that began at `time` has returned `revision`. */
-type Confirmation = { readonly time: Instant; readonly revision: number }
+type FreshnessConfirmation = { readonly readStartedAt: Instant; readonly revision: number }
 
 const maxPendingConfirmations = 8
 
@@ -25,12 +25,12 @@ function millisecondsSince({ monotonic, wall }: Instant): number {
 }
 
 export class MirrorAge {
-  #lastCurrentAt = currentInstant()
+  #lastKnownUpToDateAt = currentInstant()
   /** The linearizable reads whose revision the mirror has not reached yet, oldest first. */
-  #pendingConfirmations: Confirmation[] = []
+  #pendingConfirmations: FreshnessConfirmation[] = []
 
   get milliseconds(): number {
-    return millisecondsSince(this.#lastCurrentAt)
+    return millisecondsSince(this.#lastKnownUpToDateAt)
   }
 
   /**
@@ -39,14 +39,14 @@ export class MirrorAge {
    */
   get behindMs(): number {
     const [oldestConfirmation] = this.#pendingConfirmations
-    return oldestConfirmation === undefined ? 0 : millisecondsSince(oldestConfirmation.time)
+    return oldestConfirmation === undefined ? 0 : millisecondsSince(oldestConfirmation.readStartedAt)
   }
 
   /**
    * Records a linearizable read of the cluster's revision. The mirror's age drops only later, when
    * `recordRevision` reports that the mirror has reached that revision.
    */
-  add(confirmation: Confirmation): void {
+  addConfirmation(confirmation: FreshnessConfirmation): void {
     // Appends the read. If the list is full, the read replaces the newest item instead. The oldest items are
     // kept, because a lagging mirror will reach their revisions first.
     this.#pendingConfirmations.splice(maxPendingConfirmations - 1, 1, confirmation)
@@ -55,8 +55,8 @@ export class MirrorAge {
   recordRevision(revision: number): void {
     if (this.#pendingConfirmations.length === 0) return
     for (const confirmation of this.#pendingConfirmations) {
-      const isNewer = confirmation.time.monotonic > this.#lastCurrentAt.monotonic
-      if (isNewer && confirmation.revision <= revision) this.#lastCurrentAt = confirmation.time
+      const isNewer = confirmation.readStartedAt.monotonic > this.#lastKnownUpToDateAt.monotonic
+      if (isNewer && confirmation.revision <= revision) this.#lastKnownUpToDateAt = confirmation.readStartedAt
     }
     this.#pendingConfirmations = this.#pendingConfirmations.filter(
       (confirmation) => confirmation.revision > revision,

@@ -55,7 +55,7 @@ export class MirrorContents<Value> {
     return this.#isLoading
   }
 
-  get stagedKeys(): number {
+  get stagedKeyCount(): number {
     return this.#stagedChanges.size
   }
 

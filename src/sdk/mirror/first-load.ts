@@ -21,19 +21,19 @@ const checkIntervalMs = 250
 const busyThresholdMs = 100
 
 type FirstLoadOptions = {
-  readonly subject: string
+  readonly mirrorDescription: string
   readonly wait: Duration | undefined
   /** The client's timeout for one call. */
-  readonly timeoutMs: number
+  readonly callTimeoutMs: number
 }
 
 export class FirstLoadMonitor {
   readonly #loadResult = withResolvers<void>()
-  readonly #subject: string
+  readonly #mirrorDescription: string
   readonly #reporter: ErrorReporter
   readonly #waitsThroughOutages: boolean
   readonly #stallThresholdMs: number
-  readonly #waitMs: number
+  readonly #maxMsWithoutProgress: number
   #timer: ReturnType<typeof setTimeout> | undefined
   /**
    * The most keys that any attempt has loaded. Only a higher count is progress. Otherwise a proxy that cuts
@@ -44,22 +44,22 @@ export class FirstLoadMonitor {
   /** When the timer for the next progress check is due, as a value of `performance.now()`. */
   #nextCheckAt = performance.now()
   /** Whether this process was too busy to run its timers on time during the current attempt to load. */
-  #wasBusy = false
+  #wasEventLoopBusy = false
   /** The error of the latest outage since the last progress. */
   #outageError: unknown
 
   /** Throws `invalid-request` for an invalid `wait`. */
-  constructor({ subject, wait, timeoutMs }: FirstLoadOptions, reporter: ErrorReporter) {
-    this.#subject = subject
+  constructor({ mirrorDescription, wait, callTimeoutMs }: FirstLoadOptions, reporter: ErrorReporter) {
+    this.#mirrorDescription = mirrorDescription
     this.#reporter = reporter
     this.#waitsThroughOutages = wait !== undefined
-    this.#stallThresholdMs = stallThresholdMs + timeoutMs
-    this.#waitMs =
+    this.#stallThresholdMs = stallThresholdMs + callTimeoutMs
+    this.#maxMsWithoutProgress =
       wait === Number.POSITIVE_INFINITY ? wait : toMilliseconds(wait ?? this.#stallThresholdMs, 'wait')
     this.#checkProgress()
   }
 
-  get ended(): Promise<void> {
+  get loadResult(): Promise<void> {
     return this.#loadResult.promise
   }
 
@@ -74,9 +74,9 @@ export class FirstLoadMonitor {
    * Whether the load should retry after this error. It retries after an outage if the option `wait` is set.
    * It also retries if the process was busy, because a timeout then says nothing about the cluster.
    */
-  continuesAfter(error: unknown): boolean {
-    const wasBusy = this.#wasBusy || this.#isTimerLate
-    this.#wasBusy = false
+  shouldRetryAfter(error: unknown): boolean {
+    const wasBusy = this.#wasEventLoopBusy || this.#isTimerLate
+    this.#wasEventLoopBusy = false
     if (!isTransient(error) || !(this.#waitsThroughOutages || wasBusy)) return false
     this.#outageError = error
     if (this.#waitsThroughOutages) this.#reporter.reportOnce(error)
@@ -98,15 +98,15 @@ export class FirstLoadMonitor {
   }
 
   #checkProgress(): void {
-    this.#wasBusy ||= this.#isTimerLate
+    this.#wasEventLoopBusy ||= this.#isTimerLate
     const idleMs = performance.now() - this.#lastProgressAt
-    if (idleMs >= this.#waitMs) {
-      this.fail(this.#stallError(this.#waitMs))
+    if (idleMs >= this.#maxMsWithoutProgress) {
+      this.fail(this.#stallError(this.#maxMsWithoutProgress))
       return
     }
     if (idleMs >= this.#stallThresholdMs && this.#outageError === undefined)
       this.#reporter.reportOnce(this.#stallError(this.#stallThresholdMs))
-    const delayMs = Math.min(Math.ceil(this.#waitMs - idleMs), checkIntervalMs)
+    const delayMs = Math.min(Math.ceil(this.#maxMsWithoutProgress - idleMs), checkIntervalMs)
     this.#nextCheckAt = performance.now() + delayMs
     this.#timer = setTimeout(() => this.#checkProgress(), delayMs)
   }
@@ -119,7 +119,7 @@ export class FirstLoadMonitor {
         : 'unless the cluster is down or overloaded, a proxy probably buffers or cuts streams, so let it pass text/event-stream at once'
     return new TrivetError(
       'deadline-exceeded',
-      `The first load of ${this.#subject} made no progress for ${limitMs} ms, after ${this.#maxLoadedKeys} keys: ${reasonText}`,
+      `The first load of ${this.#mirrorDescription} made no progress for ${limitMs} ms, after ${this.#maxLoadedKeys} keys: ${reasonText}`,
       { field: 'wait', limit: limitMs, cause },
     )
   }

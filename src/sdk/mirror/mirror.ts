@@ -14,7 +14,7 @@ import { checkRevision, checkUnicode } from '../operations.ts'
 import { checkOptions } from '../options.ts'
 import { clusterBehindError, ErrorReporter } from '../recovery.ts'
 import { withResolvers } from '../runtime.ts'
-import { Scope } from '../scope.ts'
+import { LifecycleScope } from '../scope.ts'
 import { abortable, sleep } from '../transport/sleep.ts'
 import type { CallOptions, Entry, WatchEvent } from '../types.ts'
 import { currentInstant, type Instant, MirrorAge } from './age.ts'
@@ -43,13 +43,17 @@ const backoffMs = { min: 250, max: 4000, tooLarge: 30_000 } as const
  * `waitFor` reopens the watch after each of these delays, because a new stream sends a `progress` event at
  * once. If the awaited write is outside the mirror's prefix, only a `progress` event reports its revision.
  */
-const refreshDelaysMs = [100, 200, 400, 800]
+const watchReopenDelaysMs = [100, 200, 400, 800]
 
 /**
  * The store to mirror. The mirror closes when `owner` closes, which happens when the user closes the store or
  * its client.
  */
-type MirroredStore = { readonly backend: Backend; readonly store: string; readonly owner: Scope }
+type MirroredStore = {
+  readonly backend: Backend
+  readonly store: string
+  readonly ownerScope: LifecycleScope
+}
 
 /**
  * `decode` converts an entry to a value. `hides` gets the full key, and returns true for keys that the mirror
@@ -57,7 +61,7 @@ type MirroredStore = { readonly backend: Backend; readonly store: string; readon
  */
 export type MirrorView<Value> = {
   readonly decode: DecodeEntry<Value>
-  readonly hides?: (key: string) => boolean
+  readonly hidesKey?: (key: string) => boolean
 }
 
 type Listener<Value> = (changes: readonly MirrorChange<Value>[]) => unknown
@@ -84,10 +88,10 @@ export async function openMirror<Value>(
 class StoreMirror<Value> implements Mirror<Value> {
   readonly #mirroredStore: MirroredStore
   readonly #prefix: string
-  readonly #hidesKey: MirrorView<Value>['hides']
+  readonly #hidesKey: MirrorView<Value>['hidesKey']
   readonly #rejectsInvalid: boolean
   readonly #reporter: ErrorReporter
-  readonly #scope: Scope
+  readonly #scope: LifecycleScope
   readonly #values = new Map<string, Value>()
   readonly #contents: MirrorContents<Value>
   readonly #age = new MirrorAge()
@@ -101,7 +105,7 @@ class StoreMirror<Value> implements Mirror<Value> {
   #refreshWatch: RefreshWatch | undefined
   #retryPauseMs: number = backoffMs.min
 
-  constructor(mirroredStore: MirroredStore, { decode, hides }: MirrorView<Value>, options: MirrorOptions) {
+  constructor(mirroredStore: MirroredStore, { decode, hidesKey }: MirrorView<Value>, options: MirrorOptions) {
     const {
       prefix = '',
       maxBytes = defaultMaxBytes,
@@ -111,22 +115,22 @@ class StoreMirror<Value> implements Mirror<Value> {
     } = checkMirrorOptions(options)
     this.#mirroredStore = mirroredStore
     this.#prefix = prefix
-    this.#hidesKey = hides
+    this.#hidesKey = hidesKey
     this.#rejectsInvalid = rejectInvalid === true
-    const subject = `the mirror of ${JSON.stringify(prefix)} in ${mirroredStore.store}`
-    this.#reporter = new ErrorReporter(subject, onError)
+    const mirrorDescription = `the mirror of ${JSON.stringify(prefix)} in ${mirroredStore.store}`
+    this.#reporter = new ErrorReporter(mirrorDescription, onError)
     this.#firstLoad = new FirstLoadMonitor(
-      { subject, wait, timeoutMs: mirroredStore.backend.client.timeoutMs },
+      { mirrorDescription, wait, callTimeoutMs: mirroredStore.backend.client.callTimeoutMs },
       this.#reporter,
     )
-    this.#scope = new Scope(mirroredStore.owner)
+    this.#scope = new LifecycleScope(mirroredStore.ownerScope)
     this.#contents = new MirrorContents(this.#values, decode, maxBytes)
     for (const backgroundLoop of [this.#watchUntilClosed(), this.#confirmAgeUntilClosed()])
       backgroundLoop.catch((error) => this.#firstLoad.fail(error))
   }
 
   get loaded(): Promise<void> {
-    return this.#firstLoad.ended
+    return this.#firstLoad.loadResult
   }
 
   get revision(): number {
@@ -181,7 +185,7 @@ class StoreMirror<Value> implements Mirror<Value> {
     const { promise, resolve } = withResolvers<void>()
     const waiter = { revision, resolve }
     this.#revisionWaiters.add(waiter)
-    const timers = refreshDelaysMs.map((delayMs) => setTimeout(() => this.#refreshWatch?.(), delayMs))
+    const timers = watchReopenDelaysMs.map((delayMs) => setTimeout(() => this.#refreshWatch?.(), delayMs))
     try {
       await abortable(abortable(promise, this.#scope.signal), options.signal)
     } finally {
@@ -207,7 +211,7 @@ class StoreMirror<Value> implements Mirror<Value> {
       try {
         await this.#watch(signal)
       } catch (error) {
-        if (signal.aborted || (this.#revision < 0 && !this.#firstLoad.continuesAfter(error))) throw error
+        if (signal.aborted || (this.#revision < 0 && !this.#firstLoad.shouldRetryAfter(error))) throw error
         this.#beginLoad()
         this.#reportUnlessOutage(error)
         const isTooLarge = isTrivetError(error) && error.field === 'maxBytes'
@@ -233,7 +237,7 @@ class StoreMirror<Value> implements Mirror<Value> {
         if (event.type === 'set') await this.#contents.stageEntry(key, entryOfEvent(event))
         else this.#contents.stageRemoval(key, event.type)
       }
-      if (this.#revision < 0) this.#firstLoad.recordProgress(this.#contents.stagedKeys)
+      if (this.#revision < 0) this.#firstLoad.recordProgress(this.#contents.stagedKeyCount)
       signal.throwIfAborted()
       if (event.last === true) this.#publishRevision(event.revision, watchStartedAt)
     }
@@ -261,7 +265,7 @@ class StoreMirror<Value> implements Mirror<Value> {
     if (changes.length > 0) this.#snapshot = undefined
     if (isLoading) {
       // A snapshot is a linearizable read, so the mirror was current when the watch began.
-      this.#age.add({ time: watchStartedAt, revision })
+      this.#age.addConfirmation({ readStartedAt: watchStartedAt, revision })
       this.#retryPauseMs = backoffMs.min
       this.#reporter.resetReported()
       this.#firstLoad.succeed()
@@ -296,7 +300,7 @@ class StoreMirror<Value> implements Mirror<Value> {
         // gone backwards. A lower revision comes from a new cluster that has replaced the mirrored one.
         if (revision < revisionBeforeRead || this.#contents.isLoading) continue
         this.#reporter.resetReported()
-        this.#age.add({ time: readStartedAt, revision })
+        this.#age.addConfirmation({ readStartedAt, revision })
         this.#age.recordRevision(this.#revision)
         if (this.#age.behindMs > maxBehindMs) this.#refreshWatch?.()
       } catch (error) {

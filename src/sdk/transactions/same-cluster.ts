@@ -11,7 +11,7 @@ import type { CallOptions } from '../types.ts'
 export const backendByStoreHandle = new WeakMap<object, Backend>()
 
 /** For each client, the other clients that are known to use the same cluster. */
-const sameClusterClients = new WeakMap<BackendClient, WeakSet<BackendClient>>()
+const knownSameClusterClients = new WeakMap<BackendClient, WeakSet<BackendClient>>()
 
 /**
  * Rejects with `invalid-request` if an operation or condition was built with a store handle of another
@@ -43,7 +43,8 @@ export function requireSameCluster(
 }
 
 function isKnownSameCluster(ownClient: BackendClient, otherClient: BackendClient): boolean {
-  if (ownClient === otherClient || sameClusterClients.get(ownClient)?.has(otherClient) === true) return true
+  if (ownClient === otherClient || knownSameClusterClients.get(ownClient)?.has(otherClient) === true)
+    return true
   return otherClient.givenEndpoints.some((endpoint) => ownClient.givenEndpoints.includes(endpoint))
 }
 
@@ -58,9 +59,9 @@ async function compareClusterIds(
   ])
   if (ownClusterId.status === 'rejected') throw ownClusterId.reason
   if (otherClusterId.status === 'fulfilled' && otherClusterId.value === ownClusterId.value) {
-    sameClusterClients.set(
+    knownSameClusterClients.set(
       backend.client,
-      (sameClusterClients.get(backend.client) ?? new WeakSet()).add(otherBackend.client),
+      (knownSameClusterClients.get(backend.client) ?? new WeakSet()).add(otherBackend.client),
     )
     return
   }

@@ -16,7 +16,7 @@ import {
 import type { EntryWithoutReaders } from '../results.ts'
 import { abortable } from '../transport/sleep.ts'
 import type { CallOptions, Entry } from '../types.ts'
-import { asContender } from '../write-order.ts'
+import { withContenderWriteOrder } from '../write-order.ts'
 import { requireSameCluster } from './same-cluster.ts'
 
 /** Entries of one revision, by `keyId`. */
@@ -54,12 +54,12 @@ type WriteOperation = SetOperation | DeleteOperation | IncrementOperation
  * A write that waits for the commit. For a set on a typed store, `text` is the JSON to store. `text` is a
  * promise, because a schema may be async.
  */
-type PendingWrite = { readonly write: WriteOperation; readonly text?: Promise<string> | undefined }
+type PendingWrite = { readonly write: WriteOperation; readonly encodedJson?: Promise<string> | undefined }
 
 type AttemptOptions = {
   readonly signal: AbortSignal
-  readonly snapshot: PrefetchedEntries
-  readonly fence: readonly TransactionCondition[]
+  readonly prefetchedEntries: PrefetchedEntries
+  readonly fenceConditions: readonly TransactionCondition[]
 }
 
 /** The reads and buffered writes of one attempt. The keys of all maps are `keyId`s. */
@@ -70,7 +70,10 @@ export class TransactionAttempt {
   readonly #fenceConditions: readonly TransactionCondition[]
   readonly #readRequests = new Map<string, Promise<EntryWithoutReaders | undefined>>()
   /** The revision of each key whose read has returned. A missing key has the revision 0. */
-  readonly #completedReads = new Map<string, { readonly get: GetOperation; readonly revision: number }>()
+  readonly #completedReads = new Map<
+    string,
+    { readonly getOperation: GetOperation; readonly revision: number }
+  >()
   /**
    * The buffered writes of each key, in order. A set or delete usually replaces the earlier writes of its
    * key, so a key has several writes only if one of them is an increment.
@@ -92,20 +95,20 @@ export class TransactionAttempt {
    * one. So when several reads use the same foreign client, the first check fetches its cluster id, and the
    * others use the cached result.
    */
-  #clusterCheck: Promise<unknown> | undefined
+  #pendingSameClusterCheck: Promise<unknown> | undefined
   #readsInFlight = 0
   #isOpen = true
   #missingAwaitError: TrivetError | undefined
 
-  constructor(backend: Backend, { signal, snapshot, fence }: AttemptOptions) {
+  constructor(backend: Backend, { signal, prefetchedEntries, fenceConditions }: AttemptOptions) {
     this.#backend = backend
     this.#signal = signal
-    this.#prefetchedEntries = snapshot
-    this.#fenceConditions = fence
+    this.#prefetchedEntries = prefetchedEntries
+    this.#fenceConditions = fenceConditions
   }
 
   get reads(): readonly GetOperation[] {
-    return Array.from(this.#completedReads.values(), ({ get: getOperation }) => getOperation)
+    return Array.from(this.#completedReads.values(), ({ getOperation }) => getOperation)
   }
 
   /**
@@ -121,13 +124,13 @@ export class TransactionAttempt {
    * in the client's queue for that key. The guess is deterministic, so transactions on the same keys use the
    * same queue.
    */
-  get contendedKey(): string {
+  get contendedKeyId(): string {
     const readKeyIds = [...this.#completedReads.keys()].sort()
     return readKeyIds.find((id) => this.#writesByKey.has(id)) ?? readKeyIds[0] ?? ''
   }
 
   /** Counts a read as in flight until it settles, so that `finish` can detect a read that was not awaited. */
-  track<Result>(read: Promise<Result>): Promise<Result> {
+  trackReadInFlight<Result>(read: Promise<Result>): Promise<Result> {
     this.#readsInFlight += 1
     return read.finally(() => {
       this.#readsInFlight -= 1
@@ -139,8 +142,9 @@ export class TransactionAttempt {
     const id = keyId(getOperation)
     const ownWrites = this.#writesByKey.get(id) ?? []
     const checkSameCluster = () => requireSameCluster(this.#backend, [getOperation], { signal: this.#signal })
-    this.#clusterCheck = this.#clusterCheck?.then(checkSameCluster) ?? checkSameCluster()
-    if (this.#clusterCheck !== undefined) await this.#clusterCheck
+    this.#pendingSameClusterCheck =
+      this.#pendingSameClusterCheck?.then(checkSameCluster) ?? checkSameCluster()
+    if (this.#pendingSameClusterCheck !== undefined) await this.#pendingSameClusterCheck
     let entry =
       (ownWrites[0]?.write.op ?? 'increment') === 'increment'
         ? await this.#readOnce(id, getOperation)
@@ -158,19 +162,19 @@ export class TransactionAttempt {
     this.#checkOpen()
     const id = keyId(write)
     const earlierWrites = this.#writesByKey.get(id) ?? []
-    const { kept, last } = mergeWrites(earlierWrites, write)
-    const newWriteCount = this.#writeCount - earlierWrites.length + kept.length + 1
+    const { keptWrites, lastWrite } = mergeWrites(earlierWrites, write)
+    const newWriteCount = this.#writeCount - earlierWrites.length + keptWrites.length + 1
     checkKeyCount(newWriteCount, 'write', operationLimits.operations)
-    const text = encode?.()
-    if (text !== undefined) {
+    const encodedJson = encode?.()
+    if (encodedJson !== undefined) {
       // If the value is invalid, `finish` reports that later. The empty handler keeps the runtime from
       // reporting an unhandled rejection before then.
-      text.catch(() => {})
-      this.#encodedValues.push(text)
+      encodedJson.catch(() => {})
+      this.#encodedValues.push(encodedJson)
     }
     this.#allWrites.push(write)
     this.#writeCount = newWriteCount
-    this.#writesByKey.set(id, [...kept, { write: last, text }])
+    this.#writesByKey.set(id, [...keptWrites, { write: lastWrite, encodedJson }])
   }
 
   /**
@@ -194,14 +198,16 @@ export class TransactionAttempt {
    * Resolves with the revision of the commit. Resolves with undefined if a condition has failed, and then
    * nothing was written.
    */
-  async commit(options: CallOptions & { readonly needsRevision: boolean }): Promise<number | undefined> {
+  async commit(
+    options: CallOptions & { readonly needsCommitRevision: boolean },
+  ): Promise<number | undefined> {
     const areReadsAtOneRevision =
       this.#completedReads.size <= 1 ||
       [...this.#completedReads.keys()].every((id) => this.#prefetchedEntries.has(id))
     const isReadOnly = this.#writesByKey.size === 0
     const needsNoReadConditions = isReadOnly && areReadsAtOneRevision
-    if (needsNoReadConditions && this.#fenceConditions.length === 0 && !options.needsRevision) return 0
-    const readConditions = Array.from(this.#completedReads.values(), ({ get: getOperation, revision }) =>
+    if (needsNoReadConditions && this.#fenceConditions.length === 0 && !options.needsCommitRevision) return 0
+    const readConditions = Array.from(this.#completedReads.values(), ({ getOperation, revision }) =>
       check.revision(getOperation.store, getOperation.key, revision),
     )
     const onSuccess = await Promise.all([...this.#writesByKey.values()].flat().map(withEncodedValue))
@@ -212,7 +218,9 @@ export class TransactionAttempt {
         onSuccess,
         onFailure: [],
       },
-      asContender(this.#backend.client.order, { signal: isReadOnly ? this.#signal : options.signal }),
+      withContenderWriteOrder(this.#backend.client.writeOrder, {
+        signal: isReadOnly ? this.#signal : options.signal,
+      }),
     )
     return succeeded ? revision : undefined
   }
@@ -235,7 +243,7 @@ export class TransactionAttempt {
     const entry = this.#prefetchedEntries.has(id)
       ? this.#prefetchedEntries.get(id)
       : (await this.#backend.run(getOperation, { signal: this.#signal })).entry
-    this.#completedReads.set(id, { get: getOperation, revision: entry?.revision ?? 0 })
+    this.#completedReads.set(id, { getOperation, revision: entry?.revision ?? 0 })
     return entry
   }
 
@@ -261,9 +269,9 @@ function checkKeyCount(keyCount: number, verb: 'read' | 'write', limit: number):
   })
 }
 
-async function withEncodedValue({ write, text }: PendingWrite): Promise<WriteOperation> {
-  if (text === undefined || write.op !== 'set') return write
-  return { ...write, value: new TextEncoder().encode(await text) }
+async function withEncodedValue({ write, encodedJson }: PendingWrite): Promise<WriteOperation> {
+  if (encodedJson === undefined || write.op !== 'set') return write
+  return { ...write, value: new TextEncoder().encode(await encodedJson) }
 }
 
 /**
@@ -273,23 +281,23 @@ async function withEncodedValue({ write, text }: PendingWrite): Promise<WriteOpe
 function mergeWrites(
   earlierWrites: readonly PendingWrite[],
   newWrite: WriteOperation,
-): { readonly kept: readonly PendingWrite[]; readonly last: WriteOperation } {
+): { readonly keptWrites: readonly PendingWrite[]; readonly lastWrite: WriteOperation } {
   const keptWrites = earlierWrites.slice(0, -1)
   const previousWrite = earlierWrites.at(-1)?.write
   if (newWrite.op === 'delete' || (newWrite.op === 'set' && newWrite.ttl !== 'keep'))
-    return { kept: [], last: newWrite }
+    return { keptWrites: [], lastWrite: newWrite }
   if (newWrite.op === 'set' && previousWrite !== undefined && previousWrite.op !== 'increment')
     return {
-      kept: keptWrites,
-      last: { ...previousWrite, op: 'set', value: newWrite.value, contentType: newWrite.contentType },
+      keptWrites,
+      lastWrite: { ...previousWrite, op: 'set', value: newWrite.value, contentType: newWrite.contentType },
     }
   // Two increments become one with the sum of their deltas. An increment with a lease stays separate, because
   // it also moves the key to that lease.
   if (newWrite.op === 'increment' && previousWrite?.op === 'increment' && newWrite.lease === undefined) {
     const delta = previousWrite.delta + newWrite.delta
-    if (isInt64(delta)) return { kept: keptWrites, last: { ...previousWrite, delta } }
+    if (isInt64(delta)) return { keptWrites, lastWrite: { ...previousWrite, delta } }
   }
-  return { kept: earlierWrites, last: newWrite }
+  return { keptWrites: earlierWrites, lastWrite: newWrite }
 }
 
 /**

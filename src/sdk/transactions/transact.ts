@@ -15,9 +15,9 @@ import {
   type StoreName,
   underlyingStoreOf,
 } from '../operations.ts'
-import type { Scope } from '../scope.ts'
+import type { LifecycleScope } from '../scope.ts'
 import { abortable } from '../transport/sleep.ts'
-import type { PartSnapshot } from '../typed/parts.ts'
+import type { ValuePartSnapshot } from '../typed/parts.ts'
 import { ValueRewriter } from '../typed/rewriter.ts'
 import type { TypedBinding, TypedEntry, TypedStore } from '../typed/typed.ts'
 import type { Bytes, ContentOptions, Entry, Value } from '../types.ts'
@@ -114,36 +114,38 @@ type TransactionFunction<Result> = (tx: Transaction) => Result | Promise<Result>
 /** See `Client.transact`. */
 export async function transact<Result>(
   backend: Backend,
-  scope: Scope,
-  run: TransactionFunction<Result>,
+  scope: LifecycleScope,
+  transactionFunction: TransactionFunction<Result>,
   options: TransactOptions,
 ): Promise<Result> {
-  return (await runUntilCommitted({ backend, scope, run, needsRevision: false }, options)).result
+  return (
+    await runUntilCommitted({ backend, scope, transactionFunction, needsCommitRevision: false }, options)
+  ).result
 }
 
 /** See `Client.transactDetailed`. */
 export function transactDetailed<Result>(
   backend: Backend,
-  scope: Scope,
-  run: TransactionFunction<Result>,
+  scope: LifecycleScope,
+  transactionFunction: TransactionFunction<Result>,
   options: TransactOptions,
 ): Promise<Transacted<Result>> {
-  return runUntilCommitted({ backend, scope, run, needsRevision: true }, options)
+  return runUntilCommitted({ backend, scope, transactionFunction, needsCommitRevision: true }, options)
 }
 
 type TransactionTask<Result> = {
   readonly backend: Backend
-  readonly scope: Scope
-  readonly run: TransactionFunction<Result>
+  readonly scope: LifecycleScope
+  readonly transactionFunction: TransactionFunction<Result>
   /**
    * Whether the caller needs the commit's revision. If not, a read-only transaction whose reads are all from
    * one revision can skip the commit request.
    */
-  readonly needsRevision: boolean
+  readonly needsCommitRevision: boolean
 }
 
 function runUntilCommitted<Result>(
-  { backend, scope, run, needsRevision }: TransactionTask<Result>,
+  { backend, scope, transactionFunction, needsCommitRevision }: TransactionTask<Result>,
   options: TransactOptions,
 ): Promise<Transacted<Result>> {
   const fenceConditions = fenceConditionsOf(options)
@@ -152,12 +154,15 @@ function runUntilCommitted<Result>(
     const prefetchedEntries = await prefetchAtOneRevision(backend, previousReads, signal)
     const currentAttempt = new TransactionAttempt(backend, {
       signal,
-      snapshot: prefetchedEntries,
-      fence: fenceConditions,
+      prefetchedEntries,
+      fenceConditions,
     })
     let functionOutcome: { readonly result: Result } | { readonly error: unknown }
     try {
-      const result = await abortable(Promise.resolve(run(createTransactionHandle(currentAttempt))), signal)
+      const result = await abortable(
+        Promise.resolve(transactionFunction(createTransactionHandle(currentAttempt))),
+        signal,
+      )
       await currentAttempt.finish()
       functionOutcome = { result }
     } catch (error) {
@@ -177,16 +182,16 @@ function runUntilCommitted<Result>(
       functionOutcome.error === currentAttempt.missingAwaitError
     )
       throw currentAttempt.missingAwaitError
-    const revision = await currentAttempt.commit({ signal: options.signal, needsRevision })
+    const revision = await currentAttempt.commit({ signal: options.signal, needsCommitRevision })
     if (revision === undefined) {
       await requireLockStillHeld(backend, fenceConditions, signal)
       previousReads = currentAttempt.reads
-      return { type: 'conflict', key: currentAttempt.contendedKey }
+      return { type: 'conflict', contendedKeyId: currentAttempt.contendedKeyId }
     }
     if ('error' in functionOutcome) throw functionOutcome.error
     return { type: 'done', result: { result: functionOutcome.result, revision } }
   }
-  return retryConflicts({ scope, attempt: runOneAttempt }, options)
+  return retryConflicts({ scope, runAttempt: runOneAttempt }, options)
 }
 
 function bindingOf(store: AnyStore): TypedBinding<unknown> | undefined {
@@ -204,7 +209,7 @@ function storeAndKeyOf(store: AnyStore, key: string): [store: StoreName, key: st
  */
 type TypedReads = {
   readonly rewriter: ValueRewriter<unknown>
-  readonly lastReadByKey: Map<string, PartSnapshot | undefined>
+  readonly lastReadByKey: Map<string, ValuePartSnapshot | undefined>
 }
 
 function createTransactionHandle(attempt: TransactionAttempt): Transaction {
@@ -226,7 +231,7 @@ function createTransactionHandle(attempt: TransactionAttempt): Transaction {
     const { rewriter, lastReadByKey } = typedReadsOf(binding)
     lastReadByKey.set(
       keyId({ store: binding.store.name, key: entry.key }),
-      rewriter.remember(entry.value, typedEntry.value),
+      rewriter.snapshotValueAsRead(entry.value, typedEntry.value),
     )
     return typedEntry
   }
@@ -244,16 +249,16 @@ function createTransactionHandle(attempt: TransactionAttempt): Transaction {
     const { rewriter, lastReadByKey } = typedReadsOf(binding)
     attempt.write(
       setOperation,
-      async () => (await rewriter.encode(key, value, lastReadByKey.get(keyId(setOperation)))).text,
+      async () => (await rewriter.encode(key, value, lastReadByKey.get(keyId(setOperation)))).jsonText,
     )
   }
   const methods = {
-    get: (store, key) => attempt.track(get(store, key)),
-    getEntry: (store, key) => attempt.track(getEntry(store, key)),
-    getText: (store, key) => attempt.track(read(store, key).then((entry) => entry?.text())),
-    getJson: (store, key) => attempt.track(read(store, key).then((entry) => entry?.json())),
-    getMany: (store, keys) => attempt.track(getMany(store, keys)),
-    exists: (store, key) => attempt.track(read(store, key).then((entry) => entry !== undefined)),
+    get: (store, key) => attempt.trackReadInFlight(get(store, key)),
+    getEntry: (store, key) => attempt.trackReadInFlight(getEntry(store, key)),
+    getText: (store, key) => attempt.trackReadInFlight(read(store, key).then((entry) => entry?.text())),
+    getJson: (store, key) => attempt.trackReadInFlight(read(store, key).then((entry) => entry?.json())),
+    getMany: (store, keys) => attempt.trackReadInFlight(getMany(store, keys)),
+    exists: (store, key) => attempt.trackReadInFlight(read(store, key).then((entry) => entry !== undefined)),
     set(store, key, value: Value, options?: ContentOptions) {
       if (bindingOf(store) === undefined) attempt.write(op.set(...storeAndKeyOf(store, key), value, options))
       else setJson(store, key, value, options)

@@ -31,7 +31,7 @@ export class TransactionBuilder<
   Then extends readonly Operation[] = [],
   Else extends readonly Operation[] = [],
 > {
-  readonly #backend: () => Backend
+  readonly #getBackend: () => Backend
   readonly #conditions: readonly TransactionCondition[]
   readonly #onSuccess: Then
   readonly #onFailure: Else
@@ -45,7 +45,7 @@ export class TransactionBuilder<
       readonly onFailure: Else
     },
   ) {
-    this.#backend = backend
+    this.#getBackend = backend
     this.#conditions = parts.conditions
     this.#onSuccess = parts.onSuccess
     this.#onFailure = parts.onFailure
@@ -53,7 +53,7 @@ export class TransactionBuilder<
 
   /** Adds conditions, which `check` builds. `onSuccess` runs only if all conditions are met. */
   if(...conditions: TransactionCondition[]): TransactionBuilder<Then, Else> {
-    return new TransactionBuilder(this.#backend, {
+    return new TransactionBuilder(this.#getBackend, {
       conditions: [...this.#conditions, ...conditions],
       onSuccess: this.#onSuccess,
       onFailure: this.#onFailure,
@@ -67,7 +67,7 @@ export class TransactionBuilder<
   onSuccess<const More extends readonly Operation[]>(
     ...operations: More
   ): TransactionBuilder<[...Then, ...More], Else> {
-    return new TransactionBuilder<[...Then, ...More], Else>(this.#backend, {
+    return new TransactionBuilder<[...Then, ...More], Else>(this.#getBackend, {
       conditions: this.#conditions,
       onSuccess: [...this.#onSuccess, ...operations],
       onFailure: this.#onFailure,
@@ -78,7 +78,7 @@ export class TransactionBuilder<
   onFailure<const More extends readonly Operation[]>(
     ...operations: More
   ): TransactionBuilder<Then, [...Else, ...More]> {
-    return new TransactionBuilder<Then, [...Else, ...More]>(this.#backend, {
+    return new TransactionBuilder<Then, [...Else, ...More]>(this.#getBackend, {
       conditions: this.#conditions,
       onSuccess: this.#onSuccess,
       onFailure: [...this.#onFailure, ...operations],
@@ -108,7 +108,7 @@ export class TransactionBuilder<
       onSuccess: this.#onSuccess,
       onFailure: this.#onFailure,
     }
-    const backend = this.#backend()
+    const backend = this.#getBackend()
     const clusterCheck = requireSameCluster(backend, Object.values(transaction).flat(), options)
     // Awaits only if there is a check to wait for. A watch that was created just before this call must report
     // this write, and learns of it only if the write begins synchronously (`Subscription.trackWrite`).

@@ -23,7 +23,7 @@ const streamTimeoutMs = 10_000
 /** The inputs for planning an attempt: the client's timeout, its endpoints and its measured round trips. */
 export type AttemptTimingInputs = {
   /** The timeout of a call, in milliseconds. */
-  readonly timeoutMs: number
+  readonly callTimeoutMs: number
   readonly endpoints: Endpoints
   readonly roundTrips: RoundTripEstimator
 }
@@ -33,36 +33,37 @@ export function planAttempt(
   timing: AttemptTimingInputs,
   call: Call,
   endpoint: string,
-  start: number,
+  startedAt: number,
 ): AttemptPlan {
-  const { timeoutMs, lateMs } = allotAttemptTime(timing, call, endpoint, start)
+  const { headersTimeoutMs, overdueAfterMs } = allotAttemptTime(timing, call, endpoint, startedAt)
   const noDeadline = Number.POSITIVE_INFINITY
-  const attemptTimeoutAt = start + timeoutMs
+  const attemptTimeoutAt = startedAt + headersTimeoutMs
   if (!needsRefusalInTime(call)) {
-    const giveUpAt = lateMs === undefined ? attemptTimeoutAt : call.deadline
-    return { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy: noDeadline }
+    const giveUpAt = overdueAfterMs === undefined ? attemptTimeoutAt : call.deadline
+    return { endpoint, startedAt, headersTimeoutMs, overdueAfterMs, giveUpAt, refusalDueAt: noDeadline }
   }
   // A refusal proves that the write had no effect, and the node's refusal may still be on its way at the
   // attempt's timeout. So the attempt stays open for a grace period after that timeout. Meanwhile the client
   // may already ask the next endpoint.
   const refusalGraceMs = Math.max(
-    timing.roundTrips.defaultMs,
-    timing.roundTrips.reserveMs(endpoint, call.deadline),
+    timing.roundTrips.defaultReserveMs,
+    timing.roundTrips.roundTripReserveMs(endpoint, call.deadline),
   )
   const giveUpAt =
-    lateMs === undefined ? Math.min(call.deadline, attemptTimeoutAt + refusalGraceMs) : call.deadline
+    overdueAfterMs === undefined ? Math.min(call.deadline, attemptTimeoutAt + refusalGraceMs) : call.deadline
   // Tells the node by when it must refuse this write. The deadline is always finite, because the write may be
   // sent in a batch. The node would otherwise wait until the latest timeout in that batch, when this write
   // has already given up.
-  const refuseBy = refusalDeadline(timing, call, endpoint, { start, giveUpAt }) ?? (start + giveUpAt) / 2
+  const refusalDueAt =
+    refusalDeadline(timing, call, endpoint, { startedAt, giveUpAt }) ?? (startedAt + giveUpAt) / 2
   const mayOverlapWithRetry = call.request.effect === 'once'
   return {
     endpoint,
-    start,
-    timeoutMs,
-    lateMs: lateMs ?? (mayOverlapWithRetry ? timeoutMs : undefined),
+    startedAt,
+    headersTimeoutMs,
+    overdueAfterMs: overdueAfterMs ?? (mayOverlapWithRetry ? headersTimeoutMs : undefined),
     giveUpAt,
-    refuseBy,
+    refusalDueAt,
   }
 }
 
@@ -74,30 +75,32 @@ export function refusalDeadline(
   timing: AttemptTimingInputs,
   call: Call,
   endpoint: string,
-  { start, giveUpAt }: Pick<AttemptPlan, 'start' | 'giveUpAt'>,
+  { startedAt, giveUpAt }: Pick<AttemptPlan, 'startedAt' | 'giveUpAt'>,
 ): number | undefined {
-  const refuseBy = giveUpAt - timing.roundTrips.reserveMs(endpoint, call.deadline)
-  return refuseBy - start >= Math.min(minAttemptMs, timing.timeoutMs / 10) ? refuseBy : undefined
+  const refusalDueAt = giveUpAt - timing.roundTrips.roundTripReserveMs(endpoint, call.deadline)
+  return refusalDueAt - startedAt >= Math.min(minAttemptMs, timing.callTimeoutMs / 10)
+    ? refusalDueAt
+    : undefined
 }
 
 /**
- * Decides how much of the call's remaining time one attempt gets. If `lateMs` is set, another attempt may
+ * Decides how much of the call's remaining time one attempt gets. If `overdueAfterMs` is set, another attempt may
  * begin after that time, and this attempt stays open until the call ends.
  */
 function allotAttemptTime(
   timing: AttemptTimingInputs,
-  { request, deadline, lateAttempts }: Call,
+  { request, deadline, overdueAttempts }: Call,
   endpoint: string,
-  start: number,
-): Pick<AttemptPlan, 'timeoutMs' | 'lateMs'> {
+  startedAt: number,
+): Pick<AttemptPlan, 'headersTimeoutMs' | 'overdueAfterMs'> {
   const { effect, hedgeMs } = request
-  const remainingMs = Math.max(1, deadline - start)
+  const remainingMs = Math.max(1, deadline - startedAt)
   const isOnlyEndpoint = timing.endpoints.all.length === 1
   // These requests get all the remaining time, so that no retry runs while they are in flight. An `unguarded`
   // request could otherwise take effect twice. Two concurrent runs of an `idempotent` request, such as a
   // revert, would share the work, and each would report only its part.
   if (effect === 'unguarded' || (isOnlyEndpoint && effect === 'idempotent'))
-    return { timeoutMs: remainingMs, lateMs: undefined }
+    return { headersTimeoutMs: remainingMs, overdueAfterMs: undefined }
   // An attempt that may be retried gets at most half of the remaining time, so that other nodes can still be
   // asked. It gets at least 250 ms if that much remains. A write to the leader has a shorter limit, because a
   // leader that hangs or is cut off is soon replaced.
@@ -105,10 +108,10 @@ function allotAttemptTime(
   const allottedMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, endpointLimitMs)))
   // If the client has only one endpoint, the first attempt gets all the remaining time. The endpoint may be a
   // single slow node, and then there is no other node to ask.
-  const timeoutMs = isOnlyEndpoint && !lateAttempts?.size ? remainingMs : allottedMs
-  const lateMs =
+  const headersTimeoutMs = isOnlyEndpoint && !overdueAttempts?.size ? remainingMs : allottedMs
+  const overdueAfterMs =
     isOnlyEndpoint || hedgeMs !== undefined ? Math.min(allottedMs, hedgeMs ?? remainingMs) : undefined
-  return { timeoutMs, lateMs }
+  return { headersTimeoutMs, overdueAfterMs }
 }
 
 /**

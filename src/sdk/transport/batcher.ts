@@ -16,7 +16,7 @@ import { packBatch } from './codec.ts'
 import type { Credential } from './credentials.ts'
 import { mayProxyRefuseKey } from './paths.ts'
 import { unpackBatch } from './responses.ts'
-import type { Effect, HttpResponse } from './retry-rules.ts'
+import type { HttpResponse, RequestEffect } from './retry-rules.ts'
 import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
 
 /**
@@ -62,16 +62,16 @@ type PendingOperation = Attempt & { readonly call: { readonly request: Operation
 type BatchQueue = {
   readonly endpoint: string
   readonly credential: Credential
-  readonly effect: Effect
-  readonly session: string | undefined
-  readonly query: string | undefined
+  readonly effect: RequestEffect
+  readonly sessionId: string | undefined
+  readonly batchQueryString: string | undefined
   /** The number of this queue's requests that have no response yet. */
-  inFlight: number
-  readonly waiting: PendingOperation[]
-  bytes: number
+  inFlightRequestCount: number
+  readonly waitingOperations: PendingOperation[]
+  waitingBytes: number
   /** True while a microtask is scheduled to send the waiting operations. */
   isSendScheduled: boolean
-  timer: ReturnType<typeof setTimeout> | undefined
+  maxWaitTimer: ReturnType<typeof setTimeout> | undefined
 }
 
 /** Sends operations. A single operation uses its own REST route, and several use `POST /v1/batch`. */
@@ -99,9 +99,9 @@ export class Batcher {
       return
     }
     const queue = this.#queueOf(pendingOperation)
-    queue.waiting.push(pendingOperation)
-    queue.bytes += estimateOperationBytes(request)
-    pendingOperation.batch = 'queued'
+    queue.waitingOperations.push(pendingOperation)
+    queue.waitingBytes += estimateOperationBytes(request)
+    pendingOperation.batchMembers = 'queued'
     if (!queue.isSendScheduled) this.#scheduleSend(queue)
   }
 
@@ -113,7 +113,7 @@ export class Batcher {
     } else if (hasFullBatch(queue)) {
       this.#sendWaitingOperations(queue, true)
     } else {
-      queue.timer ??= setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
+      queue.maxWaitTimer ??= setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
     }
   }
 
@@ -137,21 +137,21 @@ export class Batcher {
    */
   #sendWaitingOperations(queue: BatchQueue, mustSendNow: boolean): void {
     queue.isSendScheduled = false
-    clearTimeout(queue.timer)
-    queue.timer = undefined
-    for (let mustSend = mustSendNow; queue.waiting.length > 0; mustSend = false) {
+    clearTimeout(queue.maxWaitTimer)
+    queue.maxWaitTimer = undefined
+    for (let mustSend = mustSendNow; queue.waitingOperations.length > 0; mustSend = false) {
       if (!mustSend && !maySendRequest(queue)) break
       this.#sendBatch(queue, takeBatch(queue, mustSend))
     }
-    if (queue.waiting.length > 0)
-      queue.timer = setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
-    else if (queue.inFlight === 0) this.#removeQueue(queue)
+    if (queue.waitingOperations.length > 0)
+      queue.maxWaitTimer = setTimeout(() => this.#sendWaitingOperations(queue, true), maxQueueWaitMs)
+    else if (queue.inFlightRequestCount === 0) this.#removeQueue(queue)
   }
 
   #sendBatch(queue: BatchQueue, attempts: readonly PendingOperation[]): void {
-    queue.inFlight += 1
+    queue.inFlightRequestCount += 1
     void this.#sendInOneRequest(attempts).then(() => {
-      queue.inFlight -= 1
+      queue.inFlightRequestCount -= 1
       if (!queue.isSendScheduled) this.#sendWaitingOperations(queue, false)
     })
   }
@@ -168,7 +168,8 @@ export class Batcher {
     if (firstAttempt === undefined) return
     try {
       const { request } = firstAttempt.call
-      const singleRequest = sendableAttempts.length === 1 ? request.single(request.operation) : undefined
+      const singleRequest =
+        sendableAttempts.length === 1 ? request.buildUnbatchedRequest(request.operation) : undefined
       if (singleRequest !== undefined && !mayProxyRefuseKey(request.operation.key))
         return await this.#sendAlone(firstAttempt, singleRequest)
       const response = await this.#sendRequest(
@@ -187,7 +188,7 @@ export class Batcher {
       unpackBatch(response, sendableAttempts.length, (memberResponse) => responses.push(memberResponse))
       deliverResponses(sendableAttempts, responses)
     } catch (cause) {
-      for (const attempt of sendableAttempts) attempt.failed(cause)
+      for (const attempt of sendableAttempts) attempt.endWithFailure(cause)
     }
   }
 
@@ -197,7 +198,7 @@ export class Batcher {
     const sharedRequest = new SharedRequest([attempt], attempt.credential)
     const headers = writeId && Object.assign(headerObject(writeId.header()), request.headers)
     try {
-      attempt.responded(
+      attempt.endWithResponse(
         await this.#sendRequest(
           endpoint,
           headers === undefined ? request : { ...request, headers },
@@ -205,7 +206,7 @@ export class Batcher {
         ),
       )
     } catch (cause) {
-      attempt.failed(cause)
+      attempt.endWithFailure(cause)
     }
   }
 
@@ -232,7 +233,7 @@ export function canShareRequest({ request, writeId }: Call): boolean {
   // Only writes with a session's sequence number can be batched. An idempotency key is sent as an HTTP
   // header, so it would apply to the whole batch.
   if (request.effect === 'once' && writeId?.sequenceNumber === undefined) return false
-  return request.query === undefined || request.query.startsWith('?maxStale=')
+  return request.batchQueryString === undefined || request.batchQueryString.startsWith('?maxStale=')
 }
 
 /**
@@ -244,11 +245,11 @@ function selectSendable(attempts: readonly PendingOperation[]): readonly Pending
   const batch: PendingOperation[] = []
   for (const attempt of attempts) {
     if (attempt.hasEnded) continue
-    if (hasEarlierWrite(attempt.call) && attemptOfPreviousWrite(attempt.call)?.batch !== batch) {
-      attempt.defer()
+    if (hasEarlierWrite(attempt.call) && attemptOfPreviousWrite(attempt.call)?.batchMembers !== batch) {
+      attempt.endAsDeferred()
       continue
     }
-    attempt.batch = batch
+    attempt.batchMembers = batch
     batch.push(attempt)
   }
   return batch
@@ -261,9 +262,9 @@ function deliverResponses(attempts: readonly PendingOperation[], responses: read
     : undefined
   for (const [index, response] of responses.entries()) {
     const attempt = attempts[index]
-    attempt?.responded(
+    attempt?.endWithResponse(
       response,
-      overtakenWrites?.has(attempt.call.place) === true && isRetryableRefusal(response),
+      overtakenWrites?.has(attempt.call.writeOrderPlace) === true && isRetryableRefusal(response),
     )
   }
 }
@@ -279,9 +280,12 @@ function findOvertakenWrites(
 ): ReadonlySet<PlaceInWriteOrder | undefined> {
   const overtakenWrites = new Set<PlaceInWriteOrder | undefined>()
   for (const [index, response] of [...responses.entries()].reverse()) {
-    const place = attempts[index]?.call.place
-    if (place?.previousWrite !== undefined && (overtakenWrites.has(place) || !isRetryableRefusal(response)))
-      overtakenWrites.add(place.previousWrite)
+    const writeOrderPlace = attempts[index]?.call.writeOrderPlace
+    if (
+      writeOrderPlace?.previousBatchableWrite !== undefined &&
+      (overtakenWrites.has(writeOrderPlace) || !isRetryableRefusal(response))
+    )
+      overtakenWrites.add(writeOrderPlace.previousBatchableWrite)
   }
   return overtakenWrites
 }
@@ -296,10 +300,10 @@ function belongsToQueue(
 ): boolean {
   return (
     queue.credential === credential &&
-    queue.session === writeId?.sequenceNumber?.session &&
+    queue.sessionId === writeId?.sequenceNumber?.sessionId &&
     queue.endpoint === endpoint &&
     queue.effect === request.effect &&
-    queue.query === request.query
+    queue.batchQueryString === request.batchQueryString
   )
 }
 
@@ -308,18 +312,21 @@ function newQueue({ endpoint, credential, call: { request, writeId } }: PendingO
     endpoint,
     credential,
     effect: request.effect,
-    session: writeId?.sequenceNumber?.session,
-    query: request.query,
-    inFlight: 0,
-    waiting: [],
-    bytes: 0,
+    sessionId: writeId?.sequenceNumber?.sessionId,
+    batchQueryString: request.batchQueryString,
+    inFlightRequestCount: 0,
+    waitingOperations: [],
+    waitingBytes: 0,
     isSendScheduled: false,
-    timer: undefined,
+    maxWaitTimer: undefined,
   }
 }
 
 function maySendRequest(queue: BatchQueue): boolean {
-  return queue.inFlight === 0 || (queue.inFlight < maxRequestsInFlight && isWorthSecondRequest(queue))
+  return (
+    queue.inFlightRequestCount === 0 ||
+    (queue.inFlightRequestCount < maxRequestsInFlight && isWorthSecondRequest(queue))
+  )
 }
 
 /** Removes the operations for one request from the front of the queue. */
@@ -327,7 +334,7 @@ function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly PendingOpe
   const plannedBatchSize = mustSendNow ? operationLimits.operations : plannedBatchSizeOf(queue)
   let operationCount = 0
   let batchBytes = 0
-  for (const { call } of queue.waiting) {
+  for (const { call } of queue.waitingOperations) {
     const operationBytes = estimateOperationBytes(call.request)
     // A write that follows an unfinished write of its key is added even beyond the planned batch size. In the
     // same batch the node keeps their order. In a second request the write would have to wait for this
@@ -341,28 +348,28 @@ function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly PendingOpe
     operationCount += 1
     batchBytes += operationBytes
   }
-  queue.bytes -= batchBytes
-  return queue.waiting.splice(0, operationCount)
+  queue.waitingBytes -= batchBytes
+  return queue.waitingOperations.splice(0, operationCount)
 }
 
 /**
  * The number of operations for the next request: all waiting operations, or half of them if two requests are
  * worthwhile. Never more than the limit of a batch.
  */
-function plannedBatchSizeOf({ waiting, inFlight }: BatchQueue): number {
+function plannedBatchSizeOf({ waitingOperations, inFlightRequestCount }: BatchQueue): number {
   const requestCount = Math.min(
-    maxRequestsInFlight - inFlight,
-    Math.floor(waiting.length / minOperationsForParallelRequest),
+    maxRequestsInFlight - inFlightRequestCount,
+    Math.floor(waitingOperations.length / minOperationsForParallelRequest),
   )
-  return Math.min(Math.ceil(waiting.length / Math.max(1, requestCount)), operationLimits.operations)
+  return Math.min(Math.ceil(waitingOperations.length / Math.max(1, requestCount)), operationLimits.operations)
 }
 
-function isWorthSecondRequest({ waiting, bytes }: BatchQueue): boolean {
-  return waiting.length >= minOperationsForParallelRequest || bytes >= maxBatchBytes
+function isWorthSecondRequest({ waitingOperations, waitingBytes }: BatchQueue): boolean {
+  return waitingOperations.length >= minOperationsForParallelRequest || waitingBytes >= maxBatchBytes
 }
 
-function hasFullBatch({ waiting, bytes }: BatchQueue): boolean {
-  return waiting.length >= operationLimits.operations || bytes >= maxBatchBytes
+function hasFullBatch({ waitingOperations, waitingBytes }: BatchQueue): boolean {
+  return waitingOperations.length >= operationLimits.operations || waitingBytes >= maxBatchBytes
 }
 
 function buildBatchRequest(attempts: readonly PendingOperation[]): HttpRequest {
@@ -370,9 +377,9 @@ function buildBatchRequest(attempts: readonly PendingOperation[]): HttpRequest {
   const sequenceNumbers = attempts.map(({ call }) => call.writeId?.sequenceNumber?.seq)
   const estimatedBytes = attempts.reduce((sum, { call }) => sum + estimateOperationBytes(call.request), 0)
   const writeId = attempts[0]?.call.writeId
-  const query = attempts[0]?.call.request.query ?? ''
+  const query = attempts[0]?.call.request.batchQueryString ?? ''
   const writeIdHeader =
-    writeId === undefined ? {} : headerObject(writeId.sequenceNumber?.sharedHeader() ?? writeId.header())
+    writeId === undefined ? {} : headerObject(writeId.sequenceNumber?.batchHeader() ?? writeId.header())
   return {
     method: 'POST',
     path: `/v1/batch${query}`,

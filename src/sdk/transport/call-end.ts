@@ -1,35 +1,37 @@
 // Ends a call, and chooses the error that the call rejects with.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { OrderWait } from '../write-order.ts'
+import { WriteOrderWait } from '../write-order.ts'
 import { Attempt, type Call } from './call.ts'
 import { type HttpResponse, unknownOutcomeError } from './retry-rules.ts'
 
 export function resolveCall(call: Call, response: HttpResponse): void {
   call.resolve(response)
   cleanUpCall(call)
-  call.span?.succeeded()
+  call.span?.endWithSuccess()
 }
 
 export function rejectCall(call: Call, error: unknown): void {
   if (call.hasEnded) return
   call.reject(error)
   cleanUpCall(call)
-  call.span?.failed(error)
+  call.span?.endWithError(error)
 }
 
 function cleanUpCall(call: Call): void {
   call.hasEnded = true
-  if (call.currentStep instanceof Attempt) call.currentStep.abandon()
-  else if (call.currentStep instanceof OrderWait) call.currentStep.cancel()
-  if (call.lateAttempts !== undefined) for (const attempt of call.lateAttempts) attempt.abandon()
-  call.writeId?.end()
-  call.place?.leave()
+  if (call.currentAttemptOrWait instanceof Attempt) call.currentAttemptOrWait.abandon()
+  else if (call.currentAttemptOrWait instanceof WriteOrderWait) call.currentAttemptOrWait.cancel()
+  if (call.overdueAttempts !== undefined) for (const attempt of call.overdueAttempts) attempt.abandon()
+  call.writeId?.markWriteEnded()
+  call.writeOrderPlace?.leave()
 }
 
 /** Whether the call is a write with an attempt in flight. */
-export function mayStillTakeEffect({ request, currentStep, lateAttempts }: Call): boolean {
-  return request.effect !== 'none' && (currentStep instanceof Attempt || (lateAttempts?.size ?? 0) > 0)
+export function mayStillTakeEffect({ request, currentAttemptOrWait, overdueAttempts }: Call): boolean {
+  return (
+    request.effect !== 'none' && (currentAttemptOrWait instanceof Attempt || (overdueAttempts?.size ?? 0) > 0)
+  )
 }
 
 /**

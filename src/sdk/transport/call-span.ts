@@ -55,7 +55,7 @@ export class CallSpan {
   }
 
   /** Records that the call is sent to this endpoint, for the first time or again. */
-  attempt(endpoint: string): void {
+  recordAttempt(endpoint: string): void {
     this.#attemptCount += 1
     const { hostname, port, protocol } = new URL(endpoint)
     this.#span.set({
@@ -74,15 +74,15 @@ export class CallSpan {
   }
 
   /** Runs the HTTP exchange, and keeps an instrumented `fetch` from adding a span of its own. */
-  exchange<Result>(run: () => Result): Result {
+  runWithoutChildSpans<Result>(run: () => Result): Result {
     return this.#tracing.withoutChildSpans(run)
   }
 
-  succeeded(): void {
+  endWithSuccess(): void {
     this.#span.end()
   }
 
-  failed(error: unknown): void {
+  endWithError(error: unknown): void {
     if (error instanceof TrivetError) {
       // A missing key does not fail the span, because most callers only want to know whether the key exists.
       if (error.code === 'no-such-key') this.#span.end()

@@ -4,11 +4,11 @@
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../operations.ts'
-import type { OrderWait, PlaceInWriteOrder, WriteOrdering, WriteTarget } from '../write-order.ts'
+import type { PlaceInWriteOrder, WriteOrdering, WriteOrderWait, WriteTarget } from '../write-order.ts'
 import type { CallSpan } from './call-span.ts'
 import type { Credential } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
-import type { Effect, HttpResponse } from './retry-rules.ts'
+import type { HttpResponse, RequestEffect } from './retry-rules.ts'
 import type { WriteId } from './session.ts'
 import type { HttpRequest, SharedRequest } from './shared-request.ts'
 import type { TimeoutHandler, Timeouts } from './timeouts.ts'
@@ -18,7 +18,7 @@ export const maxOpenAttempts = 4
 
 /** A request, with the rules for retrying it. */
 export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | OperationRequest) & {
-  readonly effect: Effect
+  readonly effect: RequestEffect
   readonly signal?: AbortSignal | undefined
   /** The id by which the server recognizes a retry of this write. By default the client generates an id. */
   readonly idempotencyKey?: string | undefined
@@ -31,9 +31,9 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
    * The keys and ranges that a write may change. The write waits for the client's earlier writes of those
    * keys.
    */
-  readonly claims?: readonly WriteTarget[] | undefined
+  readonly writeTargets?: readonly WriteTarget[] | undefined
   /** Decides which earlier writes this write must wait for. Default: the client's own order of writes. */
-  readonly order?: WriteOrdering | undefined
+  readonly writeOrder?: WriteOrdering | undefined
 }
 
 /** An operation, which may share a request with others. */
@@ -43,23 +43,23 @@ export type OperationRequest = {
    * Builds the request that sends the operation alone. Returns undefined if the key does not fit into a URL.
    * The operation is then sent in a batch of one.
    */
-  readonly single: (operation: SingleOperation) => HttpRequest | undefined
+  readonly buildUnbatchedRequest: (operation: SingleOperation) => HttpRequest | undefined
   /**
    * The query string for a batch with this operation. It applies to the whole batch, so only reads with the
    * same `maxStale` share a batch.
    */
-  readonly query?: string | undefined
+  readonly batchQueryString?: string | undefined
 }
 
 /** One call, which may take several attempts. All times are values of `performance.now()`. */
 export type Call = {
   readonly request: ApiRequest
-  readonly kind: RequestKind
+  readonly requestKind: RequestKind
   /** Undefined if the application has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
   /** The call's place in the client's order of writes. Undefined if the request has no `claims`. */
-  readonly place: PlaceInWriteOrder | undefined
+  readonly writeOrderPlace: PlaceInWriteOrder | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
   credential: Credential
@@ -72,20 +72,23 @@ export type Call = {
    * What the call is doing: its newest attempt, its wait for earlier writes of its keys, or `waiting` for a
    * backoff or a write id. Undefined while the call waits only for its late attempts.
    */
-  currentStep: Attempt | OrderWait | 'waiting' | undefined
+  currentAttemptOrWait: Attempt | WriteOrderWait | 'waiting' | undefined
   /** The attempts that are overdue but still in flight. */
-  lateAttempts: Set<Attempt> | undefined
+  overdueAttempts: Set<Attempt> | undefined
   /** True if the call has waited since it got its secret, so the token function may have a newer secret. */
-  hasWaited: boolean
+  hasWaitedSinceGettingSecret: boolean
   hasEnded: boolean
   /**
    * For each endpoint, how often it has failed in this call, and when it may be asked again. Undefined before
    * the first failure.
    */
   failuresByEndpoint:
-    | Map<string, { readonly failures: number; readonly notBefore: number; readonly permanent: boolean }>
+    | Map<
+        string,
+        { readonly failureCount: number; readonly retryNotBefore: number; readonly isPermanent: boolean }
+      >
     | undefined
-  pausedUntil: number
+  allEndpointsPausedUntil: number
   lastError: TrivetError | undefined
   lastErrorEndpoint: string | undefined
   /**
@@ -101,33 +104,35 @@ export type Call = {
 }
 
 /** Whether an earlier write of the same keys is still open. */
-export function hasEarlierWrite({ place }: Call): boolean {
-  return place !== undefined && !place.isFirst
+export function hasEarlierWrite({ writeOrderPlace }: Call): boolean {
+  return writeOrderPlace !== undefined && !writeOrderPlace.isFirstInWriteOrder
 }
 
 /**
  * Returns the call that has this place in the client's order of writes. Undefined if the place is only
  * reserved so far, or if the call has ended.
  */
-export function callAtPlace(place: PlaceInWriteOrder | undefined): Call | undefined {
-  return place?.backendWrite as Call | undefined
+export function callAtWriteOrderPlace(writeOrderPlace: PlaceInWriteOrder | undefined): Call | undefined {
+  return writeOrderPlace?.backendCall as Call | undefined
 }
 
 /**
  * Returns the current attempt of the previous write of this call's key, if the two writes may share a batch.
  */
-export function attemptOfPreviousWrite({ place }: Call): Attempt | undefined {
-  const currentStep = callAtPlace(place?.previousWrite)?.currentStep
-  return currentStep instanceof Attempt ? currentStep : undefined
+export function attemptOfPreviousWrite({ writeOrderPlace }: Call): Attempt | undefined {
+  const currentAttemptOrWait = callAtWriteOrderPlace(
+    writeOrderPlace?.previousBatchableWrite,
+  )?.currentAttemptOrWait
+  return currentAttemptOrWait instanceof Attempt ? currentAttemptOrWait : undefined
 }
 
 /** The result of one attempt. `sent` is true if any byte of the request may have been sent. */
 export type AttemptResult =
   /**
-   * The node has responded. `isOvertaken` is true if the node gave this write a retryable refusal, but may
+   * The node has responded. `isOvertakenByLaterWrite` is true if the node gave this write a retryable refusal, but may
    * have accepted a later write of its key in the same batch. A retry would then reverse their order.
    */
-  | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertaken: boolean }
+  | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertakenByLaterWrite: boolean }
   /** The attempt was not sent, because an earlier write of the key is in another request. */
   | { readonly type: 'deferred' }
   | { readonly type: 'failed'; readonly cause: unknown; readonly sent: boolean }
@@ -140,20 +145,20 @@ export type AttemptResult =
  */
 export type AttemptContext = {
   readonly timeouts: Timeouts
-  readonly onLate: (attempt: Attempt) => void
-  readonly onEnd: (attempt: Attempt, result: AttemptResult) => void
+  readonly onAttemptOverdue: (attempt: Attempt) => void
+  readonly onAttemptEnd: (attempt: Attempt, result: AttemptResult) => void
 }
 
 export type AttemptPlan = {
   readonly endpoint: string
-  readonly start: number
+  readonly startedAt: number
   /** How long the server may take to begin its response. */
-  readonly timeoutMs: number
+  readonly headersTimeoutMs: number
   /**
    * After this time without a response the attempt is late. Another attempt may then begin, and this attempt
    * stays open.
    */
-  readonly lateMs: number | undefined
+  readonly overdueAfterMs: number | undefined
   /**
    * When the client gives up the attempt if its response has not begun. Never after the deadline of the call.
    */
@@ -162,7 +167,7 @@ export type AttemptPlan = {
    * The time by which the node must send a refusal, so that the refusal arrives before `giveUpAt`. Infinite
    * if the client does not need the refusal to know the outcome, as for a read.
    */
-  readonly refuseBy: number
+  readonly refusalDueAt: number
 }
 
 /** One attempt of a call, at one endpoint. The attempt ends once, and ignores all later events. */
@@ -170,35 +175,35 @@ export class Attempt implements TimeoutHandler {
   readonly call: Call
   readonly endpoint: string
   readonly credential: Credential
-  readonly start: number
+  readonly startedAt: number
   /** The time by which the response's headers should arrive, as a value of `performance.now()`. */
   readonly headersDeadline: number
-  readonly refuseBy: number
+  readonly refusalDueAt: number
   timerIndex = -1
   /**
    * The attempts that share a batch with this attempt, or `queued` while it waits for a batch. Only the
    * batcher writes this field.
    */
-  batch: 'queued' | readonly Attempt[] | undefined
+  batchMembers: 'queued' | readonly Attempt[] | undefined
   readonly #context: AttemptContext
   readonly #onAbort: (() => void) | undefined
   readonly #giveUpAt: number
   #request: SharedRequest | undefined
-  #mayBecomeLate: boolean
+  #mayBecomeOverdue: boolean
   #hasEnded = false
 
   constructor(
     call: Call,
-    { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy }: AttemptPlan,
+    { endpoint, startedAt, headersTimeoutMs, overdueAfterMs, giveUpAt, refusalDueAt }: AttemptPlan,
     context: AttemptContext,
   ) {
     this.call = call
     this.endpoint = endpoint
     this.credential = call.credential
-    this.#mayBecomeLate = lateMs !== undefined
-    this.start = start
-    this.headersDeadline = start + timeoutMs
-    this.refuseBy = refuseBy
+    this.#mayBecomeOverdue = overdueAfterMs !== undefined
+    this.startedAt = startedAt
+    this.headersDeadline = startedAt + headersTimeoutMs
+    this.refusalDueAt = refusalDueAt
     this.#giveUpAt = giveUpAt
     this.#context = context
     const { signal } = call.request
@@ -206,7 +211,11 @@ export class Attempt implements TimeoutHandler {
       this.#onAbort = this.#giveUp.bind(this, 'aborted')
       signal.addEventListener('abort', this.#onAbort, { once: true })
     }
-    context.timeouts.set(this, lateMs === undefined ? giveUpAt : start + lateMs, start)
+    context.timeouts.set(
+      this,
+      overdueAfterMs === undefined ? giveUpAt : startedAt + overdueAfterMs,
+      startedAt,
+    )
   }
 
   get hasEnded(): boolean {
@@ -218,25 +227,25 @@ export class Attempt implements TimeoutHandler {
    * refused batch is split. The new request then takes over whether the earlier request was sent, and whether
    * its response had begun.
    */
-  join(request: SharedRequest): void {
+  attachToRequest(request: SharedRequest): void {
     if (this.#request !== undefined) request.inheritProgress(this.#request)
     this.#request = request
   }
 
-  responded(response: HttpResponse, isOvertaken = false): void {
-    this.#end({ type: 'response', response, isOvertaken })
+  endWithResponse(response: HttpResponse, isOvertakenByLaterWrite = false): void {
+    this.#end({ type: 'response', response, isOvertakenByLaterWrite })
   }
 
-  defer(): void {
+  endAsDeferred(): void {
     this.#end({ type: 'deferred' })
   }
 
-  failed(cause: unknown): void {
+  endWithFailure(cause: unknown): void {
     if (this.#hasEnded) return
     this.#end({ type: 'failed', cause, sent: this.#wasSent })
     // Tells the HTTP request that this attempt no longer waits for it. If no other attempt waits either, the
     // request is aborted, because its response may be a stream that nobody would read.
-    this.#request?.leave()
+    this.#request?.detachAttempt()
   }
 
   onTimeout(): void {
@@ -245,13 +254,13 @@ export class Attempt implements TimeoutHandler {
     // Once the response has begun, the attempt's own timeout no longer applies. The rest of the response may
     // take until the deadline of the call.
     const finalDeadline = hasResponseBegun ? this.call.deadline : this.#giveUpAt
-    if (now >= finalDeadline || !(hasResponseBegun || this.#mayBecomeLate)) {
+    if (now >= finalDeadline || !(hasResponseBegun || this.#mayBecomeOverdue)) {
       this.#giveUp('timeout')
       return
     }
-    this.#mayBecomeLate = false
+    this.#mayBecomeOverdue = false
     this.#context.timeouts.set(this, finalDeadline, now)
-    if (!hasResponseBegun) this.#context.onLate(this)
+    if (!hasResponseBegun) this.#context.onAttemptOverdue(this)
   }
 
   /** Gives up the attempt. Must be called if the call ends while this attempt is in flight. */
@@ -266,7 +275,7 @@ export class Attempt implements TimeoutHandler {
   #giveUp(type: 'timeout' | 'aborted'): void {
     if (this.#hasEnded) return
     this.#end({ type, sent: this.#wasSent })
-    this.#request?.leave()
+    this.#request?.detachAttempt()
   }
 
   #end(result: AttemptResult): void {
@@ -274,6 +283,6 @@ export class Attempt implements TimeoutHandler {
     this.#hasEnded = true
     this.#context.timeouts.clear(this)
     if (this.#onAbort !== undefined) this.call.request.signal?.removeEventListener('abort', this.#onAbort)
-    this.#context.onEnd(this, result)
+    this.#context.onAttemptEnd(this, result)
   }
 }

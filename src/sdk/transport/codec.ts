@@ -42,22 +42,22 @@ export function packBatch(
 
 /**
  * The MessagePack type bytes for one type that has a size, such as a string or a list. A size below
- * `inlineLimit` is added to the type byte `inline`. A larger size follows the type byte `u8`, `u16` or
+ * `inlineSizeLimit` is added to the type byte `inline`. A larger size follows the type byte `u8`, `u16` or
  * `u16 + 1`, in 8, 16 or 32 bits. Lists and maps have no 8-bit form.
  */
 type TypeBytes = {
-  readonly inline: number
-  readonly inlineLimit: number
-  readonly u8: number | undefined
-  readonly u16: number
+  readonly inlineSizeTypeByte: number
+  readonly inlineSizeLimit: number
+  readonly size8TypeByte: number | undefined
+  readonly size16TypeByte: number
 }
 
 const typeBytes = {
-  unsigned: { inline: 0, inlineLimit: 128, u8: 0xcc, u16: 0xcd },
-  text: { inline: 0xa0, inlineLimit: 32, u8: 0xd9, u16: 0xda },
-  bytes: { inline: 0, inlineLimit: 0, u8: 0xc4, u16: 0xc5 },
-  list: { inline: 0x90, inlineLimit: 16, u8: undefined, u16: 0xdc },
-  map: { inline: 0x80, inlineLimit: 16, u8: undefined, u16: 0xde },
+  unsigned: { inlineSizeTypeByte: 0, inlineSizeLimit: 128, size8TypeByte: 0xcc, size16TypeByte: 0xcd },
+  text: { inlineSizeTypeByte: 0xa0, inlineSizeLimit: 32, size8TypeByte: 0xd9, size16TypeByte: 0xda },
+  bytes: { inlineSizeTypeByte: 0, inlineSizeLimit: 0, size8TypeByte: 0xc4, size16TypeByte: 0xc5 },
+  list: { inlineSizeTypeByte: 0x90, inlineSizeLimit: 16, size8TypeByte: undefined, size16TypeByte: 0xdc },
+  map: { inlineSizeTypeByte: 0x80, inlineSizeLimit: 16, size8TypeByte: undefined, size16TypeByte: 0xde },
 } as const satisfies Record<string, TypeBytes>
 
 const utf8Encoder = new TextEncoder()
@@ -96,8 +96,8 @@ class MessagePackWriter {
     let fieldCount = this.#writeField('seq', seq)
     for (const name in fields)
       if (Object.hasOwn(fields, name)) fieldCount += this.#writeField(name, fields[name as keyof object])
-    if (fieldCount < typeBytes.map.inlineLimit) {
-      this.#buffer[startOffset] = typeBytes.map.inline + fieldCount
+    if (fieldCount < typeBytes.map.inlineSizeLimit) {
+      this.#buffer[startOffset] = typeBytes.map.inlineSizeTypeByte + fieldCount
       return
     }
     const content = this.#buffer.slice(startOffset + 1, this.#offset)
@@ -105,11 +105,14 @@ class MessagePackWriter {
     this.#writeWithSize(typeBytes.map, content, fieldCount)
   }
 
-  writeHeader({ inline, inlineLimit, u8, u16 }: TypeBytes, size: number): void {
-    if (size < inlineLimit) this.#writeTypeByte(inline + size, 0, 0)
-    else if (size < 0x100 && u8 !== undefined) this.#writeTypeByte(u8, size, 1)
-    else if (size < 0x10000) this.#writeTypeByte(u16, size, 2)
-    else this.#writeTypeByte(u16 + 1, size, 4)
+  writeHeader(
+    { inlineSizeTypeByte, inlineSizeLimit, size8TypeByte, size16TypeByte }: TypeBytes,
+    size: number,
+  ): void {
+    if (size < inlineSizeLimit) this.#writeTypeByte(inlineSizeTypeByte + size, 0, 0)
+    else if (size < 0x100 && size8TypeByte !== undefined) this.#writeTypeByte(size8TypeByte, size, 1)
+    else if (size < 0x10000) this.#writeTypeByte(size16TypeByte, size, 2)
+    else this.#writeTypeByte(size16TypeByte + 1, size, 4)
   }
 
   /** Writes a field unless it is undefined. Returns the number of fields written. */

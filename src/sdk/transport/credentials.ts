@@ -20,7 +20,7 @@ export type TokenSource = string | TokenFunction
  * A secret, with the source of ids (usually a session) for the writes that use this secret. Calls with the
  * same secret usually share this object, and calls with different secrets never do.
  */
-export type Credential = { readonly secret: string | undefined; readonly writeIds: WriteIdSource }
+export type Credential = { readonly secret: string | undefined; readonly writeIdSource: WriteIdSource }
 
 /**
  * The client keeps the sessions of at most this many secrets. An evicted secret opens a new session when it
@@ -33,23 +33,23 @@ export class Credentials {
    * The credential of all calls, if the client was given its secret as a string. If the client has a token
    * function, this credential has no secret, and each call must get its own from `current()`.
    */
-  readonly fixed: Credential
+  readonly staticCredential: Credential
   readonly #secretSource: SecretSource | undefined
-  readonly #newWriteIds: (credential: () => Credential) => WriteIdSource
+  readonly #createWriteIdSource: (credential: () => Credential) => WriteIdSource
   /** The credential of each secret, least recently used first. */
   readonly #credentialsBySecret = new Map<string | undefined, Credential>()
   #lastUsedCredential: Credential | undefined
 
   constructor(
     source: string | SecretSource | undefined,
-    newWriteIds: (credential: () => Credential) => WriteIdSource,
+    createWriteIdSource: (credential: () => Credential) => WriteIdSource,
   ) {
     this.#secretSource = source instanceof SecretSource ? source : undefined
-    this.#newWriteIds = newWriteIds
-    this.fixed = this.#credentialForSecret(source instanceof SecretSource ? undefined : source)
+    this.#createWriteIdSource = createWriteIdSource
+    this.staticCredential = this.#credentialForSecret(source instanceof SecretSource ? undefined : source)
   }
 
-  get mayChange(): boolean {
+  get hasTokenFunction(): boolean {
     return this.#secretSource !== undefined
   }
 
@@ -66,7 +66,7 @@ export class Credentials {
    * with `deadline-exceeded`.
    */
   current(waitLimits: WaitLimits): Credential | Promise<Credential> {
-    if (this.#secretSource === undefined) return this.fixed
+    if (this.#secretSource === undefined) return this.staticCredential
     const secret = this.#secretSource.current()
     return secret instanceof Promise
       ? withDeadline(secret, waitLimits).then((resolvedSecret) => this.#credentialForSecret(resolvedSecret))
@@ -92,7 +92,7 @@ export class Credentials {
       return this.#lastUsedCredential
     const credential: Credential = this.#credentialsBySecret.get(secret) ?? {
       secret,
-      writeIds: this.#newWriteIds(() => credential),
+      writeIdSource: this.#createWriteIdSource(() => credential),
     }
     this.#credentialsBySecret.delete(secret)
     this.#credentialsBySecret.set(secret, credential)

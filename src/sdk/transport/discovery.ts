@@ -9,7 +9,7 @@ const minRefreshIntervalMs = 500
 
 export type DiscoveryDependencies = {
   /** Asks any node for the description of the cluster. */
-  readonly load: () => Promise<ClusterDescription>
+  readonly fetchClusterDescription: () => Promise<ClusterDescription>
   readonly onMembers: (members: ClusterDescription['members']) => void
   /** A monotonic clock, in milliseconds. */
   readonly now: () => number
@@ -61,7 +61,7 @@ export class Discovery {
     this.#refreshedAt = this.#deps.now()
     this.#scheduleRefresh(refreshIntervalMs)
     try {
-      this.applyDescription(await this.#deps.load())
+      this.applyDescription(await this.#deps.fetchClusterDescription())
     } catch {
       // No node can be reached now. The client's calls report that themselves, and the next refresh tries
       // again.

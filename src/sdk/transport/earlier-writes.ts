@@ -1,25 +1,25 @@
 // Makes a write wait for the earlier writes of its keys, or adds it to their batch (`safety.md`, rule 18).
 // `write-order.ts` determines the earlier writes.
 
-import { OrderWait, orderTimeoutError, type PlaceInWriteOrder } from '../write-order.ts'
+import { type PlaceInWriteOrder, WriteOrderWait, writeOrderTimeoutError } from '../write-order.ts'
 import { canShareRequest } from './batcher.ts'
-import { attemptOfPreviousWrite, type Call, callAtPlace, maxOpenAttempts } from './call.ts'
+import { attemptOfPreviousWrite, type Call, callAtWriteOrderPlace, maxOpenAttempts } from './call.ts'
 import type { Timeouts } from './timeouts.ts'
 
 /** The methods of the `Requester` that a waiting write needs. */
 export type CallDispatcher = {
   /** The timeout of a call, in milliseconds. */
-  readonly timeoutMs: number
+  readonly callTimeoutMs: number
   timeouts(): Timeouts
   /** Begins an attempt at this endpoint. */
-  start(call: Call, endpoint: string, start: number): void
+  startAttempt(call: Call, endpoint: string, startedAt: number): void
   /** Sends a call whose earlier writes have ended. */
-  resume(call: Call, now: number): void
+  resumeAfterEarlierWrites(call: Call, now: number): void
   /**
    * Ends a call that cannot wait any longer, unless one of its attempts is still in flight. Never rejects.
    */
-  onRefusal(call: Call, error: unknown): Promise<void>
-  wouldMissRefusal(call: Call, endpoint: string, start: number): boolean
+  failWaitingCall(call: Call, error: unknown): Promise<void>
+  wouldMissRefusal(call: Call, endpoint: string, startedAt: number): boolean
 }
 
 /**
@@ -28,10 +28,11 @@ export type CallDispatcher = {
  * earlier write. Throws the signal's reason.
  */
 export function deferBehindEarlierWrites(dispatcher: CallDispatcher, call: Call, now: number): boolean {
-  const { place } = call
-  if (place === undefined || place.isFirst) return false
+  const { writeOrderPlace } = call
+  if (writeOrderPlace === undefined || writeOrderPlace.isFirstInWriteOrder) return false
   call.request.signal?.throwIfAborted()
-  if (!joinBatchOfPreviousWrite(dispatcher, call, now)) waitUntilFirst(dispatcher, call, place)
+  if (!joinBatchOfPreviousWrite(dispatcher, call, now))
+    waitUntilFirstInWriteOrder(dispatcher, call, writeOrderPlace)
   return true
 }
 
@@ -41,36 +42,40 @@ export function deferBehindEarlierWrites(dispatcher: CallDispatcher, call: Call,
  */
 function joinBatchOfPreviousWrite(dispatcher: CallDispatcher, call: Call, now: number): boolean {
   const previousWriteAttempt = attemptOfPreviousWrite(call)
-  if (previousWriteAttempt?.batch !== 'queued' || previousWriteAttempt.credential !== call.credential)
+  if (previousWriteAttempt?.batchMembers !== 'queued' || previousWriteAttempt.credential !== call.credential)
     return false
   if (
-    (call.lateAttempts?.size ?? 0) >= maxOpenAttempts ||
-    (call.hasWaited && isNearDeadline(dispatcher, call, now, previousWriteAttempt.endpoint))
+    (call.overdueAttempts?.size ?? 0) >= maxOpenAttempts ||
+    (call.hasWaitedSinceGettingSecret && isNearDeadline(dispatcher, call, now, previousWriteAttempt.endpoint))
   )
     return false
-  const { writeIds } = call.credential
-  call.writeId ??= writeIds.tryTakeForBatch?.(now) ?? writeIds.tryTake(now)
+  const { writeIdSource } = call.credential
+  call.writeId ??= writeIdSource.tryTakeForBatch?.(now) ?? writeIdSource.tryTake(now)
   if (!canShareRequest(call)) return false
-  if (call.currentStep instanceof OrderWait) call.currentStep.cancel()
-  dispatcher.start(call, previousWriteAttempt.endpoint, now)
+  if (call.currentAttemptOrWait instanceof WriteOrderWait) call.currentAttemptOrWait.cancel()
+  dispatcher.startAttempt(call, previousWriteAttempt.endpoint, now)
   return true
 }
 
-export function waitUntilFirst(dispatcher: CallDispatcher, call: Call, place: PlaceInWriteOrder): void {
+export function waitUntilFirstInWriteOrder(
+  dispatcher: CallDispatcher,
+  call: Call,
+  writeOrderPlace: PlaceInWriteOrder,
+): void {
   releaseUnusedSequenceNumber(call)
-  call.hasWaited = true
+  call.hasWaitedSinceGettingSecret = true
   const giveUp = (error: unknown): void => {
-    call.currentStep = undefined
-    void dispatcher.onRefusal(call, call.request.signal?.aborted ? error : (call.lastError ?? error))
+    call.currentAttemptOrWait = undefined
+    void dispatcher.failWaitingCall(call, call.request.signal?.aborted ? error : (call.lastError ?? error))
   }
-  call.currentStep = new OrderWait(place, {
+  call.currentAttemptOrWait = new WriteOrderWait(writeOrderPlace, {
     deadline: { at: call.deadline, timeouts: dispatcher.timeouts() },
     signal: call.request.signal,
     onFailure: giveUp,
-    onFirst: () => {
+    onFirstInWriteOrder: () => {
       const now = performance.now()
-      if (isNearDeadline(dispatcher, call, now)) giveUp(orderTimeoutError())
-      else dispatcher.resume(call, now)
+      if (isNearDeadline(dispatcher, call, now)) giveUp(writeOrderTimeoutError())
+      else dispatcher.resumeAfterEarlierWrites(call, now)
     },
   })
 }
@@ -81,7 +86,7 @@ export function waitUntilFirst(dispatcher: CallDispatcher, call: Call, place: Pl
  * it had no effect.
  */
 function isNearDeadline(dispatcher: CallDispatcher, call: Call, now: number, endpoint?: string): boolean {
-  if (now + dispatcher.timeoutMs / 10 > call.deadline) return true
+  if (now + dispatcher.callTimeoutMs / 10 > call.deadline) return true
   return endpoint !== undefined && dispatcher.wouldMissRefusal(call, endpoint, now)
 }
 
@@ -89,11 +94,14 @@ function isNearDeadline(dispatcher: CallDispatcher, call: Call, now: number, end
  * Adds the writes that wait for this call, because they have the same key, to the batch of this call's new
  * attempt.
  */
-export function addWaitingWritesToBatch(dispatcher: CallDispatcher, call: Call, start: number): void {
-  let nextCall = callAtPlace(call.place?.nextWrite)
-  while (nextCall?.currentStep instanceof OrderWait && joinBatchOfPreviousWrite(dispatcher, nextCall, start))
-    nextCall = callAtPlace(nextCall.place?.nextWrite)
-  if (nextCall?.currentStep instanceof OrderWait) releaseUnusedSequenceNumber(nextCall)
+export function addWaitingWritesToBatch(dispatcher: CallDispatcher, call: Call, startedAt: number): void {
+  let nextCall = callAtWriteOrderPlace(call.writeOrderPlace?.nextBatchableWrite)
+  while (
+    nextCall?.currentAttemptOrWait instanceof WriteOrderWait &&
+    joinBatchOfPreviousWrite(dispatcher, nextCall, startedAt)
+  )
+    nextCall = callAtWriteOrderPlace(nextCall.writeOrderPlace?.nextBatchableWrite)
+  if (nextCall?.currentAttemptOrWait instanceof WriteOrderWait) releaseUnusedSequenceNumber(nextCall)
 }
 
 /**
@@ -103,6 +111,6 @@ export function addWaitingWritesToBatch(dispatcher: CallDispatcher, call: Call, 
  */
 function releaseUnusedSequenceNumber(call: Call): void {
   if (call.failuresByEndpoint !== undefined || call.writeId?.sequenceNumber === undefined) return
-  call.writeId.end()
+  call.writeId.markWriteEnded()
   call.writeId = undefined
 }

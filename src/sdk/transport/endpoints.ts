@@ -11,7 +11,7 @@ import { NearestNodes } from './nearest.ts'
  * How long the client asks an endpoint only after all the others. The penalty begins when the endpoint
  * refuses a request, fails to respond, or announces that it is stopping.
  */
-const penaltyMs = 5000
+const failedEndpointPenaltyMs = 5000
 
 /**
  * The kinds of requests that prefer different endpoints. A `local-read` is a stale read, which usually needs
@@ -109,17 +109,18 @@ export class Endpoints {
    * Returns the best endpoint for this kind of request, without sorting all endpoints. This shortcut returns
    * undefined while any endpoint has a penalty for a recent failure. The caller must then use `ordered`.
    */
-  preferred(now: number, kind: RequestKind): string | undefined {
+  preferredEndpoint(now: number, kind: RequestKind): string | undefined {
     if (this.#penaltyEndByAddress.size > 0) {
       for (const [address, penaltyEndsAt] of this.#penaltyEndByAddress)
         if (penaltyEndsAt <= now) this.#penaltyEndByAddress.delete(address)
       if (this.#penaltyEndByAddress.size > 0) return undefined
     }
     const currentAddress = this.#addresses[this.#currentIndex]
-    if (kind === 'local-read') return this.#nearestNodes.ordered(this.#addresses, now)[0] ?? currentAddress
+    if (kind === 'local-read')
+      return this.#nearestNodes.addressesNearestFirst(this.#addresses, now)[0] ?? currentAddress
     const leaderAddress = this.#leaderAddress
     if (leaderAddress === undefined || leaderAddress === currentAddress) return currentAddress
-    return kind === 'write' || (kind === 'key-read' && this.#leaderTrial.usesLeader(now))
+    return kind === 'write' || (kind === 'key-read' && this.#leaderTrial.shouldReadFromLeader(now))
       ? leaderAddress
       : currentAddress
   }
@@ -128,7 +129,7 @@ export class Endpoints {
    * True while the client compares the read latency of the leader with that of the current endpoint. At other
    * times callers need not measure, because `recordLatency` ignores the result.
    */
-  get measuresLatency(): boolean {
+  get isLatencyTrialRunning(): boolean {
     return this.#leaderTrial.isRunning
   }
 
@@ -140,13 +141,14 @@ export class Endpoints {
   }
 
   /** All endpoints, best first. `now` is a value of `performance.now()`. */
-  ordered(now: number, kind: RequestKind): readonly string[] {
+  endpointsBestFirst(now: number, kind: RequestKind): readonly string[] {
     const addressesFromCurrent = [
       ...this.#addresses.slice(this.#currentIndex),
       ...this.#addresses.slice(0, this.#currentIndex),
     ]
     const leaderAddress = kind === 'write' && this.#leaderAddress !== undefined ? [this.#leaderAddress] : []
-    const nearestAddresses = kind === 'local-read' ? this.#nearestNodes.ordered(this.#addresses, now) : []
+    const nearestAddresses =
+      kind === 'local-read' ? this.#nearestNodes.addressesNearestFirst(this.#addresses, now) : []
     const withoutReplicas = addressesFromCurrent.filter(
       (address) => !this.#discoveredReplicas.includes(address),
     )
@@ -229,12 +231,12 @@ export class Endpoints {
   }
 
   /**
-   * Moves an endpoint to the end of the order for `penaltyMs`, because it has refused, has not responded, or
+   * Moves an endpoint to the end of the order for `failedEndpointPenaltyMs`, because it has refused, has not responded, or
    * is about to stop.
    */
   penalise(address: string, now: number): void {
-    this.#penaltyEndByAddress.set(address, now + penaltyMs)
-    this.#nearestNodes.failed(address, now)
-    if (this.isLeaderAt(address)) this.#leaderTrial.failed(now)
+    this.#penaltyEndByAddress.set(address, now + failedEndpointPenaltyMs)
+    this.#nearestNodes.recordFailure(address, now)
+    if (this.isLeaderAt(address)) this.#leaderTrial.recordLeaderFailure(now)
   }
 }

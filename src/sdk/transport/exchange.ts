@@ -37,7 +37,7 @@ export type ExchangeRequest = {
 }
 
 /** Sends a request and resolves with its whole response. Rejects as `fetch` does. */
-export type Exchange = (url: string, request: ExchangeRequest) => Promise<ExchangeResponse>
+export type HttpExchangeFunction = (url: string, request: ExchangeRequest) => Promise<ExchangeResponse>
 
 export type ResponseHeaders = Pick<Headers, 'get'>
 
@@ -64,7 +64,7 @@ export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   ? {}
   : { 'User-Agent': userAgent, 'Accept-Encoding': 'identity' }
 
-export function createFetchExchange(fetch: Fetch): Exchange {
+export function createFetchExchange(fetch: Fetch): HttpExchangeFunction {
   return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
     const bodyOption = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...bodyOption })

@@ -8,15 +8,15 @@ import { decodedResponse } from './content-coding.ts'
 import {
   concatChunks,
   createFetchExchange,
-  type Exchange,
   type ExchangeRequest,
   type ExchangeResponse,
+  type HttpExchangeFunction,
   type ResponseHeaders,
 } from './exchange.ts'
 
 const exchangeByGlobalFetch = createFetchExchange((url, init) => globalThis.fetch(url, init))
 
-export const defaultExchange: Exchange = (url, request) => {
+export const defaultExchange: HttpExchangeFunction = (url, request) => {
   const dispatcher = isBuiltInFetch() ? findDispatcher() : undefined
   return dispatcher === undefined
     ? exchangeByGlobalFetch(url, request)

@@ -44,7 +44,7 @@ type Connection = {
 }
 
 /** A new connection counts as unused if it has carried no request after this many milliseconds. */
-const unusedAfterMs = 100
+const unusedConnectionAfterMs = 100
 
 const originsWithDroppedConnections = new Set<string>()
 /** The origins where a request of the SDK has failed or was aborted. */
@@ -73,7 +73,7 @@ export function trackConnections(): void {
       unref(
         setTimeout(() => {
           if (isLeftOverFromAbort(socket, connection)) socket.destroy()
-        }, unusedAfterMs),
+        }, unusedConnectionAfterMs),
       )
   })
   diagnosticsChannel.subscribe('undici:client:sendHeaders', ({ socket, request }) => {

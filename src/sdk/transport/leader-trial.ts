@@ -3,25 +3,25 @@
 // a trial from time to time, in which it sends reads to both and compares their latencies.
 
 /** The number of reads that the leader and the usual endpoint each serve in a trial. */
-const readsPerEndpoint = 9
+const trialReadsPerEndpoint = 9
 
 /**
  * Reads move to the leader only if it is at least 10% faster, because staying with the usual endpoint spreads
  * clients over the nodes.
  */
-const maxLatencyRatio = 0.9
+const maxLeaderToUsualLatencyRatio = 0.9
 
 /**
- * The time between two trials, in milliseconds. It doubles, up to `maxIntervalMs`, while the result stays the
+ * The time between two trials, in milliseconds. It doubles, up to `maxTrialIntervalMs`, while the result stays the
  * same.
  */
-const minIntervalMs = 1000
-const maxIntervalMs = 10_000
+const minTrialIntervalMs = 1000
+const maxTrialIntervalMs = 10_000
 
 export class LeaderLatencyTrial {
   #latencies: { readonly leader: number[]; readonly usual: number[] } | undefined
   #isLeaderFaster = false
-  #intervalMs = minIntervalMs
+  #trialIntervalMs = minTrialIntervalMs
   /** When the next trial begins; undefined before the first read. */
   #nextTrialAt: number | undefined
 
@@ -30,8 +30,8 @@ export class LeaderLatencyTrial {
   }
 
   /** Whether to send the next read to the leader. `now` is a value of `performance.now()`. */
-  usesLeader(now: number): boolean {
-    this.#nextTrialAt ??= now + this.#intervalMs
+  shouldReadFromLeader(now: number): boolean {
+    this.#nextTrialAt ??= now + this.#trialIntervalMs
     if (this.#latencies === undefined) {
       if (now < this.#nextTrialAt) return this.#isLeaderFaster
       this.#latencies = { leader: [], usual: [] }
@@ -47,14 +47,17 @@ export class LeaderLatencyTrial {
     const latencies = this.#latencies
     if (latencies === undefined) return
     const latencySamples = isLeader ? latencies.leader : latencies.usual
-    if (latencySamples.length < readsPerEndpoint) latencySamples.push(latencyMs)
-    if (latencies.leader.length === readsPerEndpoint && latencies.usual.length === readsPerEndpoint) {
-      this.#endTrial(now, median(latencies.leader) < maxLatencyRatio * median(latencies.usual))
+    if (latencySamples.length < trialReadsPerEndpoint) latencySamples.push(latencyMs)
+    if (
+      latencies.leader.length === trialReadsPerEndpoint &&
+      latencies.usual.length === trialReadsPerEndpoint
+    ) {
+      this.#endTrial(now, median(latencies.leader) < maxLeaderToUsualLatencyRatio * median(latencies.usual))
     }
   }
 
   /** Records that the leader has not responded. */
-  failed(now: number): void {
+  recordLeaderFailure(now: number): void {
     this.#endTrial(now, false)
   }
 
@@ -62,16 +65,18 @@ export class LeaderLatencyTrial {
   reset(): void {
     this.#latencies = undefined
     this.#isLeaderFaster = false
-    this.#intervalMs = minIntervalMs
+    this.#trialIntervalMs = minTrialIntervalMs
     this.#nextTrialAt = undefined
   }
 
   #endTrial(now: number, isFaster: boolean): void {
-    this.#intervalMs =
-      isFaster === this.#isLeaderFaster ? Math.min(2 * this.#intervalMs, maxIntervalMs) : minIntervalMs
+    this.#trialIntervalMs =
+      isFaster === this.#isLeaderFaster
+        ? Math.min(2 * this.#trialIntervalMs, maxTrialIntervalMs)
+        : minTrialIntervalMs
     this.#isLeaderFaster = isFaster
     this.#latencies = undefined
-    this.#nextTrialAt = now + this.#intervalMs
+    this.#nextTrialAt = now + this.#trialIntervalMs
   }
 }
 

@@ -27,9 +27,13 @@ export type NearestDependencies = {
 
 /**
  * A node that may serve stale reads. `rank` is a random number that breaks ties between equally near nodes.
- * `roundTripMs` is undefined while the node is not known to be ready. `dueAt` is when to measure it again.
+ * `roundTripMs` is undefined while the node is not known to be ready. `nextMeasurementAt` is when to measure it again.
  */
-type CandidateNode = { readonly rank: number; roundTripMs: number | undefined; dueAt: number }
+type CandidateNode = {
+  readonly randomTieBreaker: number
+  roundTripMs: number | undefined
+  nextMeasurementAt: number
+}
 
 export class NearestNodes {
   readonly #deps: NearestDependencies
@@ -47,7 +51,7 @@ export class NearestNodes {
    * Returns the addresses whose round trip has been measured, nearest first. Call it for each stale read. The
    * call starts any measurements that are due, without waiting for them. So an idle client measures nothing.
    */
-  ordered(addresses: readonly string[], now: number): readonly string[] {
+  addressesNearestFirst(addresses: readonly string[], now: number): readonly string[] {
     this.#staleReadCount += 1
     if (addresses.length < 2 || this.#staleReadCount < minReadsBeforeMeasuring) return []
     if (addresses !== this.#addresses || now >= this.#nextMeasurementAt) this.#measureDueNodes(addresses, now)
@@ -55,11 +59,11 @@ export class NearestNodes {
   }
 
   /** Records that a node has failed. `ordered` leaves its address out until a new measurement succeeds. */
-  failed(address: string, now: number): void {
+  recordFailure(address: string, now: number): void {
     const candidate = this.#candidates.get(address)
     if (candidate === undefined) return
     candidate.roundTripMs = undefined
-    candidate.dueAt = now + measurementIntervalMs.afterFailure
+    candidate.nextMeasurementAt = now + measurementIntervalMs.afterFailure
     this.#sortByRoundTrip()
   }
 
@@ -69,13 +73,13 @@ export class NearestNodes {
       if (!addresses.includes(knownAddress)) this.#candidates.delete(knownAddress)
     for (const address of addresses) {
       const candidate = this.#candidates.get(address) ?? {
-        rank: this.#deps.random(),
+        randomTieBreaker: this.#deps.random(),
         roundTripMs: undefined,
-        dueAt: now,
+        nextMeasurementAt: now,
       }
       this.#candidates.set(address, candidate)
-      if (now < candidate.dueAt) continue
-      candidate.dueAt = now + measurementIntervalMs.usual
+      if (now < candidate.nextMeasurementAt) continue
+      candidate.nextMeasurementAt = now + measurementIntervalMs.usual
       void this.#measure(address, candidate)
     }
     this.#sortByRoundTrip()
@@ -86,7 +90,7 @@ export class NearestNodes {
     let fastestMs = Number.POSITIVE_INFINITY
     for (let probeNumber = 0; probeNumber < probesPerNode; probeNumber++) {
       const probeStartedAt = now()
-      if (!(await probe(address))) return this.failed(address, now())
+      if (!(await probe(address))) return this.recordFailure(address, now())
       fastestMs = Math.min(fastestMs, now() - probeStartedAt)
     }
     candidate.roundTripMs = fastestMs
@@ -95,13 +99,16 @@ export class NearestNodes {
 
   #sortByRoundTrip(): void {
     const allCandidates = [...this.#candidates]
-    const readyNodes = allCandidates.flatMap(([address, { rank, roundTripMs: ms }]) =>
-      ms === undefined ? [] : [{ address, rank, ms }],
+    const readyNodes = allCandidates.flatMap(([address, { randomTieBreaker, roundTripMs: ms }]) =>
+      ms === undefined ? [] : [{ address, randomTieBreaker, ms }],
     )
     const nearLimitMs =
       Math.min(...readyNodes.map(({ ms }) => ms)) * equallyNearMargin.factor + equallyNearMargin.ms
-    readyNodes.sort((a, b) => Math.max(a.ms, nearLimitMs) - Math.max(b.ms, nearLimitMs) || a.rank - b.rank)
+    readyNodes.sort(
+      (a, b) =>
+        Math.max(a.ms, nearLimitMs) - Math.max(b.ms, nearLimitMs) || a.randomTieBreaker - b.randomTieBreaker,
+    )
     this.#orderedAddresses = readyNodes.map(({ address }) => address)
-    this.#nextMeasurementAt = Math.min(...allCandidates.map(([, { dueAt }]) => dueAt))
+    this.#nextMeasurementAt = Math.min(...allCandidates.map(([, { nextMeasurementAt }]) => nextMeasurementAt))
   }
 }

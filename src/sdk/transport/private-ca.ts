@@ -4,7 +4,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { decodedResponse, decodedStream } from './content-coding.ts'
-import { concatChunks, type Exchange, type ExchangeRequest, type Fetch } from './exchange.ts'
+import { concatChunks, type ExchangeRequest, type Fetch, type HttpExchangeFunction } from './exchange.ts'
 import { defaultExchange } from './global-exchange.ts'
 import { dropIdleConnections } from './idle-connections.ts'
 import type { Transport } from './sender.ts'
@@ -99,7 +99,7 @@ export function transportWithCa(ca: string): Required<Transport> {
     response.resume()
     return new Response(null, init)
   }
-  const exchangeWithCa: Exchange = async (url, request) => {
+  const exchangeWithCa: HttpExchangeFunction = async (url, request) => {
     const response = await sendHttpsRequest(url, { ...request, signal: request.cancellation.signal })
     request.onHeaders()
     const chunks: Uint8Array[] = []
@@ -115,7 +115,7 @@ export function transportWithCa(ca: string): Required<Transport> {
   return {
     fetch: (url, init) => (isHttps(url) ? fetchWithCa(url, init) : globalThis.fetch(url, init)),
     exchange: (url, request) => (isHttps(url) ? exchangeWithCa(url, request) : defaultExchange(url, request)),
-    dropIdle: (endpoint) =>
+    dropIdleConnectionsTo: (endpoint) =>
       isHttps(endpoint) ? dropFreeSockets(agent, endpoint) : dropIdleConnections(endpoint),
   }
 }

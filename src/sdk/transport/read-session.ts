@@ -53,7 +53,7 @@ export class ReadSession {
    * revision that the client has seen. If a recent response had neither, it removes `maxStale` instead, which
    * makes the read linearizable.
    */
-  prepare(path: string): PreparedRequest {
+  prepareRequest(path: string): PreparedRequest {
     const maxStaleMatch = path.endsWith('ms') ? maxStaleParameterPattern.exec(path) : null
     if (maxStaleMatch === null) return { path, seenPosition: undefined }
     if (
@@ -72,7 +72,7 @@ export class ReadSession {
    * Records the log index and revision from a response. Returns `resend` if an older node has refused
    * `maxStale`.
    */
-  record(
+  recordResponse(
     { seenPosition }: PreparedRequest,
     { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
   ): 'done' | 'resend' {

@@ -9,13 +9,13 @@ import type { Me } from '../../protocol/tokens.ts'
 import { unpack } from './codec.ts'
 import { type HttpResponse, unknownOutcomeError } from './retry-rules.ts'
 
-export type Fields = Readonly<Record<string, unknown>>
+export type ResponseFields = Readonly<Record<string, unknown>>
 
 /**
  * Custom parsers for single fields, by field name. Such a field is not parsed by its schema. If a parser
  * returns undefined, the field is left out.
  */
-type FieldReaders = Readonly<Record<string, (source: Fields, name: string) => unknown>>
+type FieldReaders = Readonly<Record<string, (source: ResponseFields, name: string) => unknown>>
 
 type ParsedBody<S extends Schema, Readers extends FieldReaders> = Replaced<
   Static<S>,
@@ -41,13 +41,17 @@ export function parseResponseAs<S extends Schema>(
  */
 export function readBySchema<S extends Schema, Readers extends FieldReaders = Record<never, never>>(
   schema: S,
-  source: Fields,
+  source: ResponseFields,
   readers?: Readers,
 ): ParsedBody<S, Readers> {
   return readObject(schema, source, readers ?? {}) as ParsedBody<S, Readers>
 }
 
-function readObject({ properties = {}, required }: Keywords, source: Fields, readers: FieldReaders): Fields {
+function readObject(
+  { properties = {}, required }: Keywords,
+  source: ResponseFields,
+  readers: FieldReaders,
+): ResponseFields {
   const parsedFields: Record<string, unknown> = {}
   for (const name in properties) {
     if ((source[name] === undefined || source[name] === null) && !required?.includes(name)) continue
@@ -58,7 +62,7 @@ function readObject({ properties = {}, required }: Keywords, source: Fields, rea
   return parsedFields
 }
 
-function readField(schema: Keywords, source: Fields, name: string, readers: FieldReaders): unknown {
+function readField(schema: Keywords, source: ResponseFields, name: string, readers: FieldReaders): unknown {
   const { type, items } = schema
   if (schema.enum !== undefined) return readEnumValue(source, name, schema.enum)
   if (type === 'string') return readString(source, name)
@@ -85,7 +89,7 @@ export function clusterTimeAgo(me: Pick<Me, 'time' | 'clockJump'>, agoMs: number
 }
 
 /** Reads any number, whereas `readInteger` reads only integers. */
-function readAnyNumber(source: Fields, name: string): number {
+function readAnyNumber(source: ResponseFields, name: string): number {
   const value = source[name]
   if (typeof value !== 'number') throw new Error(`${name} must be a number`)
   return value
@@ -93,9 +97,9 @@ function readAnyNumber(source: Fields, name: string): number {
 
 /** Reads a field if the response has it. Null counts as missing, because JSON has no `undefined`. */
 export function readOptional<Name extends string, T>(
-  source: Fields,
+  source: ResponseFields,
   name: Name,
-  parse: (source: Fields, name: string) => T,
+  parse: (source: ResponseFields, name: string) => T,
 ): { readonly [K in Name]?: T } {
   if (source[name] === undefined || source[name] === null) return {}
   // The cast is needed because TypeScript types a computed property name as any string.
@@ -106,9 +110,13 @@ export function readOptional<Name extends string, T>(
  * Decodes a response's body, and passes its fields to `parse`. If either step fails, throws `outcome-unknown`
  * for a write, because the write may have taken effect, and `internal` for a read.
  */
-export function parseResponse<T>(response: HttpResponse, isWrite: boolean, parse: (body: Fields) => T): T {
+export function parseResponse<T>(
+  response: HttpResponse,
+  isWrite: boolean,
+  parse: (body: ResponseFields) => T,
+): T {
   try {
-    return parse(response.result ?? requireFields(decodeBody(response)))
+    return parse(response.batchOperationResult ?? requireFields(decodeBody(response)))
   } catch (cause) {
     throw malformedBodyError(response, isWrite, cause)
   }
@@ -139,15 +147,18 @@ export function unpackBatch(
     for (let index = 0; index < operationCount; index += 1) onResponse(response, index)
     return
   }
-  const { headers, body, draining, endpoint } = response
+  const { headers, body, isNodeDraining, endpoint } = response
   const results = readBatchResults(response, operationCount)
   const statuses = results.map((result) => readInteger(result, 'status'))
   for (const [index, result] of results.entries()) {
-    onResponse({ status: statuses[index] ?? 0, headers, body, draining, endpoint, result }, index)
+    onResponse(
+      { status: statuses[index] ?? 0, headers, body, isNodeDraining, endpoint, batchOperationResult: result },
+      index,
+    )
   }
 }
 
-function readBatchResults(response: HttpResponse, operationCount: number): readonly Fields[] {
+function readBatchResults(response: HttpResponse, operationCount: number): readonly ResponseFields[] {
   return parseResponse(response, false, (body) => {
     const results = readObjectList(body, 'results')
     if (results.length === operationCount) return results
@@ -176,51 +187,51 @@ export function readStateRevision(response: HttpResponse): number {
   throw malformedBodyError(response, false, new Error(`it has no header ${fieldNames.revision}`))
 }
 
-export function requireFields(value: unknown): Fields {
+export function requireFields(value: unknown): ResponseFields {
   if (!isFields(value)) throw new Error('an object was expected')
   return value
 }
 
-function isFields(value: unknown): value is Fields {
+function isFields(value: unknown): value is ResponseFields {
   return typeof value === 'object' && value !== null
 }
 
-export function readObjectList(source: Fields, name: string): readonly Fields[] {
+export function readObjectList(source: ResponseFields, name: string): readonly ResponseFields[] {
   const value = source[name]
   if (!Array.isArray(value)) throw new Error(`${name} must be a list`)
   return value.map(requireFields)
 }
 
-export function readString(source: Fields, name: string): string {
+export function readString(source: ResponseFields, name: string): string {
   const value = source[name]
   if (typeof value !== 'string') throw new Error(`${name} must be a string`)
   return value
 }
 
-function readStrings(source: Fields, name: string): readonly string[] {
+function readStrings(source: ResponseFields, name: string): readonly string[] {
   const value = source[name]
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
   throw new Error(`${name} must be a list of strings`)
 }
 
-function readEnumValue(source: Fields, name: string, allowedValues: readonly string[]): string {
+function readEnumValue(source: ResponseFields, name: string, allowedValues: readonly string[]): string {
   const value = allowedValues.find((item) => item === source[name])
   if (value === undefined) throw new Error(`${name} must be one of ${allowedValues.join(', ')}`)
   return value
 }
 
-export function readInteger(source: Fields, name: string): number {
+export function readInteger(source: ResponseFields, name: string): number {
   const fieldValue = source[name]
   const value = typeof fieldValue === 'bigint' ? Number(fieldValue) : fieldValue
   if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw new Error(`${name} must be an integer`)
   return value
 }
 
-export function readDate(source: Fields, name: string): Date {
+export function readDate(source: ResponseFields, name: string): Date {
   return new Date(readString(source, name))
 }
 
-export function readBoolean(source: Fields, name: string): boolean {
+export function readBoolean(source: ResponseFields, name: string): boolean {
   const value = source[name]
   if (typeof value !== 'boolean') throw new Error(`${name} must be true or false`)
   return value

@@ -20,12 +20,12 @@ export type HttpResponse = {
    */
   readonly secretIdentity?: object
   /** Whether the node is about to stop. */
-  readonly draining?: boolean | undefined
+  readonly isNodeDraining?: boolean | undefined
   /**
    * One operation's part of a batch's response. `status` then belongs to the operation, and `headers` and
    * `body` belong to the batch.
    */
-  readonly result?: Readonly<Record<string, unknown>>
+  readonly batchOperationResult?: Readonly<Record<string, unknown>>
   /** The body of a streamed response, which is still arriving. */
   readonly stream?: ReadableStream<Uint8Array<ArrayBuffer>>
 }
@@ -37,14 +37,14 @@ export type HttpResponse = {
  * - `idempotent`: it may always be retried, because a retry finds nothing left to change.
  * - `unguarded`: it may be retried only if it certainly had no effect.
  */
-export type Effect = 'none' | 'once' | 'idempotent' | 'unguarded'
+export type RequestEffect = 'none' | 'once' | 'idempotent' | 'unguarded'
 
 export type RetryDecision =
   | { readonly type: 'done'; readonly response: HttpResponse }
   /**
    * The request may be retried.
    * - `pauseMs`: how long the server has asked the client to wait.
-   * - `clusterWide`: the cause affects the whole cluster, so asking another endpoint at once is useless.
+   * - `isClusterWide`: the cause affects the whole cluster, so asking another endpoint at once is useless.
    * - `ambiguous`: this attempt may have taken effect, or may still do so.
    * - `permanent`: this endpoint will keep failing until somebody changes its setup.
    */
@@ -52,9 +52,9 @@ export type RetryDecision =
       readonly type: 'retry'
       readonly error: TrivetError
       readonly pauseMs: number
-      readonly clusterWide: boolean
-      readonly ambiguous: boolean
-      readonly permanent?: true
+      readonly isClusterWide: boolean
+      readonly mayHaveTakenEffect: boolean
+      readonly isPermanentAtEndpoint?: true
     }
   /** The server no longer knows the session of the write. This attempt has changed nothing. */
   | { readonly type: 'expired'; readonly error: TrivetError }
@@ -71,20 +71,21 @@ export type RetryDecision =
     }
 
 /** Classifies a complete response. */
-export function classifyResponse(response: HttpResponse, effect: Effect): RetryDecision {
+export function classifyResponse(response: HttpResponse, effect: RequestEffect): RetryDecision {
   if (response.status >= 200 && response.status < 300) return { type: 'done', response }
   // In a batch, the read of a missing key has an error status. It is treated as a success, because its result
   // already says `found: false`, and creating an error object would be wasted work.
-  if (effect === 'none' && response.result?.['found'] === false) return { type: 'done', response }
+  if (effect === 'none' && response.batchOperationResult?.['found'] === false)
+    return { type: 'done', response }
   const nodeError = readNodeError(response)
   const error = nodeError ?? nonTrivetError(response)
-  const clusterWide = error.code === 'overloaded' || error.code === 'storage-full'
+  const isClusterWide = error.code === 'overloaded' || error.code === 'storage-full'
   const retryDecision = {
     type: 'retry',
     error,
     pauseMs: retryAfterMs(response.headers),
-    clusterWide,
-    ambiguous: false,
+    isClusterWide,
+    mayHaveTakenEffect: false,
   } as const
   if (effect === 'none') {
     if (error.retryable) return retryDecision
@@ -92,7 +93,7 @@ export function classifyResponse(response: HttpResponse, effect: Effect): RetryD
   }
   if (mayHaveReachedLog(response.status, nodeError)) {
     const ambiguousError = error.code === 'outcome-unknown' ? error : unknownOutcomeError(error.detail, error)
-    if (effect !== 'unguarded') return { ...retryDecision, error: ambiguousError, ambiguous: true }
+    if (effect !== 'unguarded') return { ...retryDecision, error: ambiguousError, mayHaveTakenEffect: true }
     return {
       type: 'failed',
       error: ambiguousError,
@@ -115,8 +116,10 @@ export function classifyResponse(response: HttpResponse, effect: Effect): RetryD
 /**
  * Whether the node has recognized this write as a retry, and has repeated the outcome of its earlier attempt.
  */
-function isReplayed({ headers, result }: HttpResponse): boolean {
-  return result === undefined ? headers.get(fieldNames.replayed) === 'true' : result['replayed'] === true
+function isReplayed({ headers, batchOperationResult }: HttpResponse): boolean {
+  return batchOperationResult === undefined
+    ? headers.get(fieldNames.replayed) === 'true'
+    : batchOperationResult['replayed'] === true
 }
 
 /**
@@ -128,7 +131,7 @@ function mayHaveReachedLog(status: number, nodeError: TrivetError | undefined): 
 }
 
 /** Classifies a `fetch` that rejected without being aborted. */
-export function classifyFailure(cause: unknown, effect: Effect, endpoint: string): RetryDecision {
+export function classifyFailure(cause: unknown, effect: RequestEffect, endpoint: string): RetryDecision {
   if (cause instanceof UnknownCodingError) return classifyUndecodable(cause, effect, endpoint)
   if (isProgrammingError(cause))
     return { type: 'failed', error: cause, mustPenaliseEndpoint: false, isFinalOutcome: false }
@@ -140,7 +143,7 @@ export function classifyFailure(cause: unknown, effect: Effect, endpoint: string
       : ''
     const message = `The certificate of ${endpoint} is not trusted: ${reason}${advice}`
     const error = new TrivetError('invalid-request', message, { field: 'endpoints', cause })
-    return { ...retryOfUnappliedRequest(error), permanent: true }
+    return { ...retryOfUnappliedRequest(error), isPermanentAtEndpoint: true }
   }
   const corsAdvice = corsAdviceFor(endpoint)
   if (effect === 'none' || wasNeverSent(cause)) {
@@ -157,13 +160,17 @@ export function classifyFailure(cause: unknown, effect: Effect, endpoint: string
   )
 }
 
-function classifyUndecodable(cause: UnknownCodingError, effect: Effect, endpoint: string): RetryDecision {
+function classifyUndecodable(
+  cause: UnknownCodingError,
+  effect: RequestEffect,
+  endpoint: string,
+): RetryDecision {
   const message = `${endpoint} sent a response with Content-Encoding ${cause.message}, which the SDK cannot decode; make the proxy in front of it respect Accept-Encoding`
   const decision =
     effect === 'none'
       ? retryOfUnappliedRequest(new TrivetError('invalid-request', message, { field: 'endpoints', cause }))
       : classifyLostResponse(unknownOutcomeError(message, cause), effect)
-  return decision.type === 'retry' ? { ...decision, permanent: true } : decision
+  return decision.type === 'retry' ? { ...decision, isPermanentAtEndpoint: true } : decision
 }
 
 /**
@@ -177,19 +184,20 @@ function corsAdviceFor(endpoint: string): string {
 }
 
 /** Classifies a request that was given up because its time was over. */
-export function classifyTimeout(effect: Effect, endpoint: string, waitedMs: number): RetryDecision {
+export function classifyTimeout(effect: RequestEffect, endpoint: string, waitedMs: number): RetryDecision {
   const message = `${endpoint} did not respond within ${Math.round(waitedMs)} ms`
   if (effect === 'none') return retryOfUnappliedRequest(new TrivetError('deadline-exceeded', message))
   return classifyLostResponse(unknownOutcomeError(message), effect)
 }
 
 function retryOfUnappliedRequest(error: TrivetError): Extract<RetryDecision, { type: 'retry' }> {
-  return { type: 'retry', error, pauseMs: 0, clusterWide: false, ambiguous: false }
+  return { type: 'retry', error, pauseMs: 0, isClusterWide: false, mayHaveTakenEffect: false }
 }
 
 /** Classifies a write that was sent and got no response. */
-function classifyLostResponse(error: TrivetError, effect: Exclude<Effect, 'none'>): RetryDecision {
-  if (effect !== 'unguarded') return { type: 'retry', error, pauseMs: 0, clusterWide: false, ambiguous: true }
+function classifyLostResponse(error: TrivetError, effect: Exclude<RequestEffect, 'none'>): RetryDecision {
+  if (effect !== 'unguarded')
+    return { type: 'retry', error, pauseMs: 0, isClusterWide: false, mayHaveTakenEffect: true }
   return { type: 'failed', error, mustPenaliseEndpoint: true, isFinalOutcome: false }
 }
 
@@ -200,7 +208,7 @@ export function unknownOutcomeError(reasonText: string, cause?: unknown): Trivet
 
 /** Reads the error that a node has sent. Undefined if the response is not from a Trivet node. */
 function readNodeError(response: HttpResponse): TrivetError | undefined {
-  const problem = response.result ?? parseJsonErrorBody(response) ?? {}
+  const problem = response.batchOperationResult ?? parseJsonErrorBody(response) ?? {}
   // The response to a HEAD has no body, only the code in a header.
   const code = problem['code'] ?? response.headers.get(fieldNames.error)
   if (typeof code !== 'string' || !isErrorCode(code)) return undefined

@@ -14,59 +14,63 @@ const maxJitterMarginMs = 250
  */
 const roundTripsPerRequest = 3
 
-type RoundTripMeasurement = { readonly lastMs: number; readonly lowestMs: number; readonly at: number }
+type RoundTripMeasurement = {
+  readonly lastMs: number
+  readonly lowestMs: number
+  readonly measuredAt: number
+}
 
 /** The measured round trips of one client to its endpoints. All times are values of `performance.now()`. */
 export class RoundTripEstimator {
   /** The milliseconds to reserve for the round trip to an endpoint that has not responded during the call. */
-  readonly defaultMs: number
-  readonly #timeoutMs: number
+  readonly defaultReserveMs: number
+  readonly #callTimeoutMs: number
   readonly #measurements = new Map<string, RoundTripMeasurement>()
 
-  /** `timeoutMs` is the timeout of a call. */
-  constructor(timeoutMs: number) {
-    this.#timeoutMs = timeoutMs
-    this.defaultMs = Math.min(maxDefaultReserveMs, timeoutMs / 5)
+  /** `callTimeoutMs` is the timeout of a call. */
+  constructor(callTimeoutMs: number) {
+    this.#callTimeoutMs = callTimeoutMs
+    this.defaultReserveMs = Math.min(maxDefaultReserveMs, callTimeoutMs / 5)
   }
 
   /**
-   * Measures the round trip of a request whose response has just arrived. `allowedMs` is how long the node
+   * Measures the round trip of a request whose response has just arrived. `allowedNodeWaitMs` is how long the node
    * was allowed to keep the request waiting. If the response took at least that long, the node's wait is
    * subtracted.
    */
   record(
     endpoint: string,
-    { sentAt, allowedMs }: { readonly sentAt: number; readonly allowedMs: number },
+    { sentAt, allowedNodeWaitMs }: { readonly sentAt: number; readonly allowedNodeWaitMs: number },
   ): void {
     const receivedAt = performance.now()
     const elapsedMs = receivedAt - sentAt
-    const lastMs = elapsedMs >= allowedMs ? elapsedMs - allowedMs : elapsedMs
+    const lastMs = elapsedMs >= allowedNodeWaitMs ? elapsedMs - allowedNodeWaitMs : elapsedMs
     const lowestMs = Math.min(lastMs, this.#measurements.get(endpoint)?.lowestMs ?? lastMs)
-    this.#measurements.set(endpoint, { lastMs, lowestMs, at: receivedAt })
+    this.#measurements.set(endpoint, { lastMs, lowestMs, measuredAt: receivedAt })
   }
 
   /**
    * How many milliseconds before a call's deadline the node must send its response, so that the response
    * reaches the client in time.
    */
-  reserveMs(endpoint: string, deadline: number): number {
+  roundTripReserveMs(endpoint: string, deadline: number): number {
     const measurement = this.#measurements.get(endpoint)
-    if (measurement === undefined) return this.defaultMs
-    const jitterMarginMs = Math.min(maxJitterMarginMs, this.#timeoutMs / 10)
+    if (measurement === undefined) return this.defaultReserveMs
+    const jitterMarginMs = Math.min(maxJitterMarginMs, this.#callTimeoutMs / 10)
     // A measured round trip can shorten the reserved time only if it was measured during this call. An older
     // measurement may be out of date, because the network route may have changed.
-    const wasMeasuredInThisCall = measurement.at > deadline - this.#timeoutMs
+    const wasMeasuredInThisCall = measurement.measuredAt > deadline - this.#callTimeoutMs
     const expectedMs = wasMeasuredInThisCall
       ? roundTripsPerRequest * measurement.lastMs + jitterMarginMs
-      : this.defaultMs
+      : this.defaultReserveMs
     // The reserved time exceeds the default only if even the fastest round trip to this endpoint needs more.
     // A single slow response proves nothing about the network, because it may have waited for an election.
-    const minReserveMs = Math.min(measurement.lowestMs + jitterMarginMs, this.#timeoutMs / 2)
-    return Math.max(minReserveMs, Math.min(expectedMs, this.defaultMs))
+    const minReserveMs = Math.min(measurement.lowestMs + jitterMarginMs, this.#callTimeoutMs / 2)
+    return Math.max(minReserveMs, Math.min(expectedMs, this.defaultReserveMs))
   }
 
   /** Forgets the measurements of all endpoints that are not in this list. */
-  keepOnly(endpoints: readonly string[]): void {
+  forgetOtherEndpoints(endpoints: readonly string[]): void {
     for (const endpoint of this.#measurements.keys())
       if (!endpoints.includes(endpoint)) this.#measurements.delete(endpoint)
   }

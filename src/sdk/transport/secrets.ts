@@ -23,8 +23,8 @@ export type TokenFunction = () => string | ExpiringSecret | Promise<string | Exp
 type CachedSecret = { readonly secret: string; renewAt: number; readonly usableUntil: number }
 
 type PendingTokenCalls = {
-  renewal?: { readonly secret: Promise<string>; readonly until: number }
-  firstResult?: Promise<void>
+  renewal?: { readonly secret: Promise<string>; readonly sharedUntil: number }
+  firstTokenResultWait?: Promise<void>
 }
 
 /**
@@ -35,37 +35,37 @@ const firstResultWaitMs = 1000
 
 export class SecretSource {
   readonly #tokenFunction: TokenFunction
-  readonly #timeoutMs: number
+  readonly #callTimeoutMs: number
   /**
    * True if the token function returns `ExpiringSecret`s, which serve all calls. False if it returns strings,
    * which may each belong to one user. Undefined before the first result.
    */
-  #isSecretShared: boolean | undefined
+  #isSecretSharedByAllCalls: boolean | undefined
   #cachedSecret: CachedSecret | undefined
   /**
    * The calls of the token function that are in flight. In Cloudflare Workers each incoming request tracks
    * its own, because it must not await another request's promise.
    */
-  readonly #pendingCalls: () => PendingTokenCalls
+  readonly #getPendingTokenCalls: () => PendingTokenCalls
 
   constructor(
     tokenFunction: TokenFunction,
-    { isShared, timeoutMs }: { isShared: true | undefined; timeoutMs: number },
+    { isSharedByAllCalls, callTimeoutMs }: { isSharedByAllCalls: true | undefined; callTimeoutMs: number },
   ) {
     this.#tokenFunction = tokenFunction
-    this.#isSecretShared = isShared
-    this.#timeoutMs = timeoutMs
+    this.#isSecretSharedByAllCalls = isSharedByAllCalls
+    this.#callTimeoutMs = callTimeoutMs
     const sharedPendingCalls: PendingTokenCalls = {}
-    this.#pendingCalls = hasIsolatedRequests ? oncePerTick(() => ({})) : () => sharedPendingCalls
+    this.#getPendingTokenCalls = hasIsolatedRequests ? oncePerTick(() => ({})) : () => sharedPendingCalls
   }
 
   /** Returns the caller's secret. Must be called in the caller's async context. */
   current(): string | Promise<string> {
-    if (this.#isSecretShared === false) return this.#callTokenFunction()
+    if (this.#isSecretSharedByAllCalls === false) return this.#callTokenFunction()
     const cachedSecret = this.#cachedSecret
     const now = performance.now()
     if (cachedSecret === undefined || now >= cachedSecret.usableUntil)
-      return this.#isSecretShared ? this.#renew(now) : this.#getFirstSecret()
+      return this.#isSecretSharedByAllCalls ? this.#renew(now) : this.#getFirstSecret()
     if (now >= cachedSecret.renewAt) {
       cachedSecret.renewAt = now + (cachedSecret.usableUntil - now) / 4
       // Renews the secret in the background, and ignores a failure, because the cached secret is still valid.
@@ -81,18 +81,19 @@ export class SecretSource {
    */
   recordRefusal(secret: string | undefined): boolean {
     if (this.#cachedSecret?.secret === secret) this.#cachedSecret = undefined
-    return this.#isSecretShared === true
+    return this.#isSecretSharedByAllCalls === true
   }
 
   #getFirstSecret(): string | Promise<string> {
-    const pendingCalls = this.#pendingCalls()
-    if (pendingCalls.firstResult !== undefined) return pendingCalls.firstResult.then(() => this.current())
+    const pendingCalls = this.#getPendingTokenCalls()
+    if (pendingCalls.firstTokenResultWait !== undefined)
+      return pendingCalls.firstTokenResultWait.then(() => this.current())
     const secret = this.#callTokenFunction()
     if (!(secret instanceof Promise)) return secret
-    pendingCalls.firstResult = new Promise<void>((resolve) => {
+    pendingCalls.firstTokenResultWait = new Promise<void>((resolve) => {
       const endWait = () => {
         clearTimeout(timer)
-        this.#isSecretShared ??= false
+        this.#isSecretSharedByAllCalls ??= false
         resolve()
       }
       const timer = setTimeout(endWait, firstResultWaitMs)
@@ -106,13 +107,13 @@ export class SecretSource {
    * renewal has taken longer than a call's timeout, a new one begins, because the old one may never end.
    */
   #renew(now: number): Promise<string> {
-    const pendingCalls = this.#pendingCalls()
-    if (pendingCalls.renewal !== undefined && now < pendingCalls.renewal.until)
+    const pendingCalls = this.#getPendingTokenCalls()
+    if (pendingCalls.renewal !== undefined && now < pendingCalls.renewal.sharedUntil)
       return pendingCalls.renewal.secret
     const secret: Promise<string> = (async () => this.#callTokenFunction())().finally(() => {
       if (pendingCalls.renewal?.secret === secret) delete pendingCalls.renewal
     })
-    pendingCalls.renewal = { secret, until: now + this.#timeoutMs }
+    pendingCalls.renewal = { secret, sharedUntil: now + this.#callTimeoutMs }
     return secret
   }
 
@@ -128,13 +129,13 @@ export class SecretSource {
 
   #recordResult(result: string | ExpiringSecret): string {
     if (typeof result !== 'object' || result === null) {
-      this.#isSecretShared = false
+      this.#isSecretSharedByAllCalls = false
       return result
     }
     const { secret, expires, time = new Date() } = result
     const ttlMs = expires === undefined ? Number.POSITIVE_INFINITY : +new Date(expires) - +new Date(time)
     const now = performance.now()
-    this.#isSecretShared = true
+    this.#isSecretSharedByAllCalls = true
     // The client renews the secret at 60% of its TTL, because a repeated login gets the same secret during
     // the first half of the TTL. New calls stop using the secret at 90%, so that calls in flight can finish.
     this.#cachedSecret =

@@ -10,10 +10,10 @@ import {
   cancellationOf,
   clientHeaders,
   createFetchExchange,
-  type Exchange,
   type ExchangeRequest,
   type Fetch,
   fetchDefaults,
+  type HttpExchangeFunction,
 } from './exchange.ts'
 import { dropIdleConnections, trackConnections } from './idle-connections.ts'
 import type { ReadSession } from './read-session.ts'
@@ -28,9 +28,9 @@ const probeTimeoutMs = 2000
 export type Transport = {
   readonly fetch: Fetch
   /** Sends the requests whose responses are not streamed. Default: `fetch` sends them too. */
-  readonly exchange?: Exchange
+  readonly exchange?: HttpExchangeFunction
   /** Closes the idle connections to an endpoint. Default: closes them in the pool of Node's `fetch`. */
-  readonly dropIdle?: (endpoint: string) => void
+  readonly dropIdleConnectionsTo?: (endpoint: string) => void
 }
 
 export class Sender {
@@ -38,8 +38,8 @@ export class Sender {
   readonly #readSession: ReadSession
   readonly #roundTrips: RoundTripEstimator
   readonly #fetch: Fetch
-  readonly #exchange: Exchange
-  readonly dropIdle: (endpoint: string) => void
+  readonly #exchange: HttpExchangeFunction
+  readonly dropIdleConnectionsTo: (endpoint: string) => void
   /**
    * The id of the leader whose address the client is looking for. The client probes each address only once
    * for this leader, and records it in `#probedAddresses`.
@@ -49,7 +49,7 @@ export class Sender {
   readonly #closeAborter = new AbortController()
 
   constructor(
-    { fetch, exchange, dropIdle }: Transport,
+    { fetch, exchange, dropIdleConnectionsTo }: Transport,
     endpoints: Endpoints,
     readSession: ReadSession,
     roundTrips: RoundTripEstimator,
@@ -59,7 +59,7 @@ export class Sender {
     this.#roundTrips = roundTrips
     this.#fetch = fetch
     this.#exchange = exchange ?? createFetchExchange(fetch)
-    this.dropIdle = dropIdle ?? dropIdleConnections
+    this.dropIdleConnectionsTo = dropIdleConnectionsTo ?? dropIdleConnections
     trackConnections()
   }
 
@@ -69,7 +69,7 @@ export class Sender {
    */
   close(): void {
     this.#closeAborter.abort()
-    for (const endpoint of this.#endpoints.all) this.dropIdle(endpoint)
+    for (const endpoint of this.#endpoints.all) this.dropIdleConnectionsTo(endpoint)
   }
 
   /** Sends one HTTP request, and resolves with the response. */
@@ -78,15 +78,15 @@ export class Sender {
     const { secret } = options.credential
     const headers: Record<string, string> = Object.assign({}, clientHeaders, request.headers)
     const sentAt = performance.now()
-    const allowedMs = serverTimeoutMs(options, sentAt)
-    headers[fieldNames.timeout] = `${allowedMs}ms`
+    const allowedNodeWaitMs = serverTimeoutMs(options, sentAt)
+    headers[fieldNames.timeout] = `${allowedNodeWaitMs}ms`
     // The secret is validated before it becomes a header. Otherwise the runtime would refuse an invalid
     // header with an error message that contains the secret.
     if (secret !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(secret, 'token')}`
     if (span !== undefined) headers['traceparent'] = span.traceparent
     if (options.aborted) throw options.signal.reason
     options.onSent()
-    const preparedRequest = this.#readSession.prepare(request.path)
+    const preparedRequest = this.#readSession.prepareRequest(request.path)
     const url = buildUrl(endpoint, preparedRequest.path)
     const { method, body } = request
     const exchangeRequest = { method, headers, body, cancellation: options, onHeaders }
@@ -94,15 +94,15 @@ export class Sender {
       request.streamsResponse === true
         ? this.#openStream(url, exchangeRequest, options.credential)
         : this.#exchange(url, exchangeRequest)
-    const response = await (span === undefined ? runExchange() : span.exchange(runExchange))
-    this.#roundTrips.record(endpoint, { sentAt, allowedMs })
+    const response = await (span === undefined ? runExchange() : span.runWithoutChildSpans(runExchange))
+    this.#roundTrips.record(endpoint, { sentAt, allowedNodeWaitMs })
     this.#dropIdleIfClosed(endpoint)
-    if (this.#readSession.record(preparedRequest, response) === 'resend')
+    if (this.#readSession.recordResponse(preparedRequest, response) === 'resend')
       return this.send(endpoint, request, options)
     const leaderId = response.headers.get(fieldNames.leader)
     this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leaderId)
     if (leaderId !== null) this.#findLeader(leaderId)
-    return { draining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
+    return { isNodeDraining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
   }
 
   /** Resolves as soon as a stream begins. An error response has no stream, and is read completely. */
@@ -129,13 +129,13 @@ export class Sender {
         headers: response.headers,
         body: new Uint8Array(0),
         stream,
-        secretIdentity: secretIdentity,
+        secretIdentity,
       }
     return { status, headers: response.headers, body: new Uint8Array(await response.arrayBuffer()) }
   }
 
   #dropIdleIfClosed(endpoint: string): void {
-    if (this.#closeAborter.signal.aborted) this.dropIdle(endpoint)
+    if (this.#closeAborter.signal.aborted) this.dropIdleConnectionsTo(endpoint)
   }
 
   /**
@@ -182,8 +182,8 @@ export class Sender {
  * How long the node may keep the request waiting, for the request's timeout header. It is a little shorter
  * than the client's own timeout, so that the node's error arrives before the client gives up.
  */
-function serverTimeoutMs({ timeoutMs, refuseBy }: SendOptions, now: number): number {
+function serverTimeoutMs({ timeoutMs, refusalDueAt }: SendOptions, now: number): number {
   const responseMarginMs = Math.min(250, timeoutMs / 10)
-  const allowedMs = Math.floor(Math.min(timeoutMs - responseMarginMs, refuseBy - now))
-  return Math.min(timeouts.max, Math.max(timeouts.min, allowedMs))
+  const allowedNodeWaitMs = Math.floor(Math.min(timeoutMs - responseMarginMs, refusalDueAt - now))
+  return Math.min(timeouts.max, Math.max(timeouts.min, allowedNodeWaitMs))
 }

@@ -31,16 +31,16 @@ export interface WriteId {
    */
   readonly sequenceNumber: SessionSequenceNumber | undefined
   /** Must be called when the write has a response or is given up. The server may then forget its outcome. */
-  end(): void
+  markWriteEnded(): void
   /** Must be called when the server no longer knows the session. Later writes get a new session. */
-  expired(): void
+  markSessionExpired(): void
 }
 
 interface SessionSequenceNumber {
-  readonly session: string
+  readonly sessionId: string
   readonly seq: number
   /** The header of a batch with several writes of the session. Each write has its own `seq` in the body. */
-  sharedHeader(): readonly [name: string, headerValue: string]
+  batchHeader(): readonly [name: string, headerValue: string]
 }
 
 /** A source of write ids. */
@@ -84,8 +84,8 @@ export function keyedWriteId(key: string): WriteId {
   return {
     header: () => [fieldNames.idempotencyKey, headerValue],
     sequenceNumber: undefined,
-    end: () => {},
-    expired: () => {},
+    markWriteEnded: () => {},
+    markSessionExpired: () => {},
   }
 }
 
@@ -108,13 +108,13 @@ export class WriteSession implements WriteIdSource {
    */
   tryTake(now: number): WriteId | undefined {
     const session = this.#currentOrNewSession(now)
-    const seq = session.isWaitedFor ? undefined : session.next(now)
+    const seq = session.hasWaitingWrites ? undefined : session.takeSequenceNumber(now)
     return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
   tryTakeForBatch(now: number): WriteId | undefined {
     const session = this.#currentOrNewSession(now)
-    const seq = session.next(now)
+    const seq = session.takeSequenceNumber(now)
     return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
@@ -127,9 +127,9 @@ export class WriteSession implements WriteIdSource {
     for (;;) {
       const now = performance.now()
       const session = this.#currentOrNewSession(now)
-      const seq = session.next(now)
+      const seq = session.takeSequenceNumber(now)
       if (seq !== undefined) return this.#createWriteId(session, seq)
-      const wakeReason = await session.wait(waitLimits)
+      const wakeReason = await session.waitForSequenceNumber(waitLimits)
       if (wakeReason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
       if (wakeReason === 'retry') continue
       // Opening the session has failed. After a temporary error this write tries again, because another write
@@ -145,14 +145,14 @@ export class WriteSession implements WriteIdSource {
 
   #currentOrNewSession(now: number): ServerSession {
     const currentSession = this.#currentSession
-    if (currentSession !== undefined && !currentSession.isStale(now)) return currentSession
+    if (currentSession !== undefined && !currentSession.hasBeenIdleTooLong(now)) return currentSession
     const session = new ServerSession()
     this.#currentSession = session
     this.#openSession().then(
-      (id) => session.opened(id),
+      (id) => session.markOpened(id),
       (error: unknown) => {
         if (this.#currentSession === session) this.#currentSession = undefined
-        session.failed(error)
+        session.markOpenFailed(error)
       },
     )
     return session
@@ -174,15 +174,15 @@ export class IsolatedWriteSession implements WriteIdSource {
   constructor(open: () => Promise<string>) {
     this.#openSession = oncePerTick(async () => {
       const session = new ServerSession()
-      session.opened(await open())
+      session.markOpened(await open())
       this.#currentSession = session
     })
   }
 
   tryTake(now: number): WriteId | undefined {
     const session = this.#currentSession
-    if (session === undefined || session.isStale(now)) return undefined
-    const seq = session.next(now)
+    if (session === undefined || session.hasBeenIdleTooLong(now)) return undefined
+    const seq = session.takeSequenceNumber(now)
     return seq === undefined ? undefined : new SessionWriteId(session, seq, this.#onExpired)
   }
 
@@ -212,23 +212,23 @@ class SessionWriteId implements WriteId, SessionSequenceNumber {
     return this
   }
 
-  get session(): string {
+  get sessionId(): string {
     return this.#session.id
   }
 
   header(): readonly [name: string, headerValue: string] {
-    return [fieldNames.session, this.#session.header(this.seq)]
+    return [fieldNames.session, this.#session.formatHeaderValue(this.seq)]
   }
 
-  sharedHeader(): readonly [name: string, headerValue: string] {
-    return [fieldNames.session, this.#session.sharedHeader()]
+  batchHeader(): readonly [name: string, headerValue: string] {
+    return [fieldNames.session, this.#session.formatBatchHeaderValue()]
   }
 
-  end(): void {
-    this.#session.end(this.seq)
+  markWriteEnded(): void {
+    this.#session.markWriteEnded(this.seq)
   }
 
-  expired(): void {
+  markSessionExpired(): void {
     this.#onExpired(this.#session)
   }
 }
@@ -260,12 +260,12 @@ class ServerSession {
   /** The writes that wait until the session is open, or has a free number. */
   readonly #waitingWrites = new Set<(wakeReason: WakeReason) => void>()
 
-  isStale(now: number): boolean {
+  hasBeenIdleTooLong(now: number): boolean {
     return this.#id !== undefined && this.#ackedSeq === this.#lastSeq && now - this.#lastUsedAt > maxIdleMs
   }
 
   /** Takes the next sequence number. Returns undefined while the session is not open, or is full. */
-  next(now: number): number | undefined {
+  takeSequenceNumber(now: number): number | undefined {
     if (this.#id === undefined || this.#freeSequenceNumbers <= 0) return undefined
     this.#lastSeq += 1
     this.#openWriteFlags[this.#lastSeq % maxOpenWrites] = 1
@@ -274,7 +274,7 @@ class ServerSession {
   }
 
   /** Whether any write waits for this session to open or to free a number. */
-  get isWaitedFor(): boolean {
+  get hasWaitingWrites(): boolean {
     return this.#waitingWrites.size > 0
   }
 
@@ -283,15 +283,15 @@ class ServerSession {
     return this.#id ?? ''
   }
 
-  header(seq: number): string {
+  formatHeaderValue(seq: number): string {
     return `${this.id}; seq=${seq}; acked=${this.#ackedSeq}`
   }
 
-  sharedHeader(): string {
+  formatBatchHeaderValue(): string {
     return `${this.id}; acked=${this.#ackedSeq}`
   }
 
-  end(seq: number): void {
+  markWriteEnded(seq: number): void {
     // Ignores a write that has already ended, because a later write may use the same index of
     // `#openWriteFlags` by now.
     if (seq <= this.#ackedSeq) return
@@ -301,12 +301,12 @@ class ServerSession {
     if (this.#waitingWrites.size > 0) this.#wakeWaitingWrites()
   }
 
-  opened(id: string): void {
+  markOpened(id: string): void {
     this.#id = id
     this.#wakeWaitingWrites()
   }
 
-  failed(error: unknown): void {
+  markOpenFailed(error: unknown): void {
     for (const wakeWrite of [...this.#waitingWrites]) wakeWrite({ error })
   }
 
@@ -314,7 +314,7 @@ class ServerSession {
    * Waits until a number may be free, the deadline has passed, or the session has failed to open. Rejects
    * with the signal's reason.
    */
-  wait({ deadline, signal }: WaitLimits): Promise<WakeReason> {
+  waitForSequenceNumber({ deadline, signal }: WaitLimits): Promise<WakeReason> {
     signal?.throwIfAborted()
     return new Promise((resolve, reject) => {
       const settle = (settlePromise: () => void): void => {

@@ -27,7 +27,7 @@ export type SendOptions = Cancellation & {
    * The time by which the node must send a refusal, so that the refusal arrives before any write of this
    * request gives up. May be infinite.
    */
-  readonly refuseBy: number
+  readonly refusalDueAt: number
   /** The span of the call that the node's spans belong to; undefined without OpenTelemetry. */
   readonly span: CallSpan | undefined
   /** Must be called before the first byte is sent. */
@@ -40,8 +40,8 @@ export type SendOptions = Cancellation & {
 type BatchedAttempt = {
   readonly call: { readonly span: CallSpan | undefined }
   readonly headersDeadline: number
-  readonly refuseBy: number
-  join(request: SharedRequest): void
+  readonly refusalDueAt: number
+  attachToRequest(request: SharedRequest): void
 }
 
 /** A request that is in flight. */
@@ -50,7 +50,7 @@ export class SharedRequest implements SendOptions {
   #abortListener: (() => void) | undefined
   readonly credential: Credential
   readonly timeoutMs: number
-  readonly refuseBy: number
+  readonly refusalDueAt: number
   readonly span: CallSpan | undefined
   #waitingCallCount: number
   #wasSent = false
@@ -62,13 +62,13 @@ export class SharedRequest implements SendOptions {
   constructor(attempts: readonly BatchedAttempt[], credential: Credential) {
     this.credential = credential
     let latestDeadline = 0
-    let refuseBy = Number.POSITIVE_INFINITY
+    let refusalDueAt = Number.POSITIVE_INFINITY
     for (const attempt of attempts) {
-      attempt.join(this)
+      attempt.attachToRequest(this)
       latestDeadline = Math.max(latestDeadline, attempt.headersDeadline)
-      refuseBy = Math.min(refuseBy, attempt.refuseBy)
+      refusalDueAt = Math.min(refusalDueAt, attempt.refusalDueAt)
     }
-    this.refuseBy = refuseBy
+    this.refusalDueAt = refusalDueAt
     this.#waitingCallCount = attempts.length
     this.timeoutMs = latestDeadline - performance.now()
     this.span = parentSpanOf(attempts)
@@ -112,7 +112,7 @@ export class SharedRequest implements SendOptions {
   }
 
   /** Records that one of the calls has given up. */
-  leave(): void {
+  detachAttempt(): void {
     this.#waitingCallCount -= 1
     if (!this.aborted) return
     this.#aborter?.abort()

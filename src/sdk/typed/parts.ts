@@ -6,29 +6,29 @@
  * A snapshot of one node in the tree of a value that was read: a field, an array item or the whole value. It
  * is taken before the caller's update function can change the value.
  */
-export type PartSnapshot = {
+export type ValuePartSnapshot = {
   /** The stored JSON of this part. Undefined if the schema has added the part, as for a default. */
-  readonly stored: unknown
-  readonly fingerprint: Fingerprint
-  readonly fields: ReadonlyMap<string, PartSnapshot> | undefined
-  readonly items: readonly PartSnapshot[] | undefined
+  readonly storedValue: unknown
+  readonly comparableJson: ComparableJson
+  readonly fieldSnapshots: ReadonlyMap<string, ValuePartSnapshot> | undefined
+  readonly itemSnapshots: readonly ValuePartSnapshot[] | undefined
 }
 
 /**
  * A serialization of a value, by which values are compared: equal values have equal fingerprints. Undefined
  * if the value cannot be serialized, for example because it has a cycle.
  */
-export type Fingerprint = string | undefined
+export type ComparableJson = string | undefined
 
 /**
  * Maps each object of a parsed value to its snapshot, so that the object is recognized wherever the caller's
  * update function moves it.
  */
-export type SnapshotByObject = WeakMap<object, PartSnapshot>
+export type SnapshotByObject = WeakMap<object, ValuePartSnapshot>
 
-export function fingerprintOf(value: unknown): Fingerprint {
+export function comparableJsonOf(value: unknown): ComparableJson {
   try {
-    return JSON.stringify(value, fingerprintReplacer) ?? 'undefined'
+    return JSON.stringify(value, comparableJsonReplacer) ?? 'undefined'
   } catch {
     // A value with a cycle has no fingerprint, and so always counts as changed. It is no error here, because
     // the caller may remove the cycle or never write the value.
@@ -36,7 +36,7 @@ export function fingerprintOf(value: unknown): Fingerprint {
   }
 }
 
-function fingerprintReplacer(_: string, value: unknown): unknown {
+function comparableJsonReplacer(_: string, value: unknown): unknown {
   if (typeof value === 'bigint') return { '\0bigint': String(value) }
   return value instanceof Set || value instanceof Map ? { '\0entries': [...value] } : value
 }
@@ -72,23 +72,28 @@ export function parseExactly(text: string): unknown {
 
 export function snapshotOfPart(
   schemaOutput: unknown,
-  stored: unknown,
+  storedValue: unknown,
   snapshotByObject: SnapshotByObject,
-): PartSnapshot {
-  const fingerprint = fingerprintOf(schemaOutput)
-  let fields: PartSnapshot['fields']
-  let items: PartSnapshot['items']
-  if (fingerprint !== undefined && Array.isArray(schemaOutput)) {
-    const storedItems = storedItemsOf(schemaOutput, Array.isArray(stored) ? stored : [])
-    items = schemaOutput.map((item, index) => snapshotOfPart(item, storedItems[index], snapshotByObject))
-  } else if (fingerprint !== undefined && isPlainObject(schemaOutput)) {
+): ValuePartSnapshot {
+  const comparableJson = comparableJsonOf(schemaOutput)
+  let fieldSnapshots: ValuePartSnapshot['fieldSnapshots']
+  let itemSnapshots: ValuePartSnapshot['itemSnapshots']
+  if (comparableJson !== undefined && Array.isArray(schemaOutput)) {
+    const storedItems = storedItemsOf(schemaOutput, Array.isArray(storedValue) ? storedValue : [])
+    itemSnapshots = schemaOutput.map((item, index) =>
+      snapshotOfPart(item, storedItems[index], snapshotByObject),
+    )
+  } else if (comparableJson !== undefined && isPlainObject(schemaOutput)) {
     const entries = Object.entries(schemaOutput)
-    fields = new Map(
-      entries.map(([name, field]) => [name, snapshotOfPart(field, fieldOf(stored, name), snapshotByObject)]),
+    fieldSnapshots = new Map(
+      entries.map(([name, field]) => [
+        name,
+        snapshotOfPart(field, fieldOf(storedValue, name), snapshotByObject),
+      ]),
     )
   }
-  const snapshot = { stored, fingerprint, fields, items }
-  if ((fields ?? items) !== undefined) snapshotByObject.set(Object(schemaOutput), snapshot)
+  const snapshot = { storedValue, comparableJson, fieldSnapshots, itemSnapshots }
+  if ((fieldSnapshots ?? itemSnapshots) !== undefined) snapshotByObject.set(Object(schemaOutput), snapshot)
   return snapshot
 }
 
@@ -96,10 +101,13 @@ export function snapshotOfPart(
  * For each item of an array in the schema's output, finds the item of the stored JSON that it came from. The
  * two usually have the same index, unless the schema sorts or filters the array.
  */
-function storedItemsOf(schemaOutput: readonly unknown[], stored: readonly unknown[]): readonly unknown[] {
-  const matchedPositions = matchItems(schemaOutput.map(signatureOf), stored.map(signatureOf), [])
-  if (schemaOutput.length === stored.length && matchedPositions.includes(undefined)) return stored
-  return matchedPositions.map((index) => (index === undefined ? undefined : stored[index]))
+function storedItemsOf(
+  schemaOutput: readonly unknown[],
+  storedValue: readonly unknown[],
+): readonly unknown[] {
+  const matchedPositions = matchItems(schemaOutput.map(matchDataOf), storedValue.map(matchDataOf), [])
+  if (schemaOutput.length === storedValue.length && matchedPositions.includes(undefined)) return storedValue
+  return matchedPositions.map((index) => (index === undefined ? undefined : storedValue[index]))
 }
 
 /**
@@ -108,18 +116,18 @@ function storedItemsOf(schemaOutput: readonly unknown[], stored: readonly unknow
  */
 export function findItemsAsRead(
   changedItems: readonly unknown[],
-  earlierItems: readonly PartSnapshot[],
+  earlierItems: readonly ValuePartSnapshot[],
   snapshotByObject: SnapshotByObject,
-): readonly (PartSnapshot | undefined)[] {
-  const itemPositions = new Map<PartSnapshot | undefined, number>(
+): readonly (ValuePartSnapshot | undefined)[] {
+  const itemPositions = new Map<ValuePartSnapshot | undefined, number>(
     earlierItems.map((snapshot, index) => [snapshot, index]),
   )
   const knownPositions = changedItems.map((item) => itemPositions.get(snapshotByObject.get(Object(item))))
-  const signatures = earlierItems.map(({ fingerprint, fields = [] }) => ({
-    fingerprint,
-    fields: Array.from(fields, ([name, field]) => `${name}\0${field.fingerprint}`),
+  const earlierItemsMatchData = earlierItems.map(({ comparableJson, fieldSnapshots = [] }) => ({
+    comparableJson,
+    fieldNameValueTexts: Array.from(fieldSnapshots, ([name, field]) => `${name}\0${field.comparableJson}`),
   }))
-  return matchItems(changedItems.map(signatureOf), signatures, knownPositions).map((index) =>
+  return matchItems(changedItems.map(matchDataOf), earlierItemsMatchData, knownPositions).map((index) =>
     index === undefined ? undefined : earlierItems[index],
   )
 }
@@ -128,13 +136,16 @@ export function findItemsAsRead(
  * The data by which an array item is matched with an item of another version of the array. `fields` has one
  * text for each field of the item, made of the field's name and its value's fingerprint.
  */
-type ItemSignature = { readonly fingerprint: Fingerprint; readonly fields: readonly string[] }
+type ArrayItemMatchData = {
+  readonly comparableJson: ComparableJson
+  readonly fieldNameValueTexts: readonly string[]
+}
 
-function signatureOf(value: unknown): ItemSignature {
+function matchDataOf(value: unknown): ArrayItemMatchData {
   const entries = isPlainObject(value) ? Object.entries(value) : []
   return {
-    fingerprint: fingerprintOf(value),
-    fields: entries.map(([name, field]) => `${name}\0${fingerprintOf(field)}`),
+    comparableJson: comparableJsonOf(value),
+    fieldNameValueTexts: entries.map(([name, field]) => `${name}\0${comparableJsonOf(field)}`),
   }
 }
 
@@ -145,8 +156,8 @@ function signatureOf(value: unknown): ItemSignature {
  * or that alone have one of the item's field values.
  */
 function matchItems(
-  items: readonly ItemSignature[],
-  earlierItems: readonly ItemSignature[],
+  items: readonly ArrayItemMatchData[],
+  earlierItems: readonly ArrayItemMatchData[],
   knownPositions: readonly (number | undefined)[],
 ): (number | undefined)[] {
   const matchedPositions = Array.from(items, (_, index) => knownPositions[index])
@@ -163,26 +174,32 @@ function matchItems(
   }
   const hasSameLength = items.length === earlierItems.length
   if (hasSameLength)
-    for (const [index, { fingerprint }] of items.entries())
-      if (fingerprint === earlierItems[index]?.fingerprint) recordMatch(index, index)
-  const positionsByFingerprint = indexPositionsByText(earlierItems, takenPositions, ({ fingerprint }) =>
-    fingerprint === undefined ? [] : [fingerprint],
+    for (const [index, { comparableJson }] of items.entries())
+      if (comparableJson === earlierItems[index]?.comparableJson) recordMatch(index, index)
+  const positionsByComparableJson = indexPositionsByText(
+    earlierItems,
+    takenPositions,
+    ({ comparableJson }) => (comparableJson === undefined ? [] : [comparableJson]),
   )
-  for (const [index, { fingerprint = '' }] of items.entries())
+  for (const [index, { comparableJson = '' }] of items.entries())
     if (matchedPositions[index] === undefined)
-      recordMatch(index, positionsByFingerprint.get(fingerprint)?.pop())
-  const positionsByField = indexPositionsByText(earlierItems, takenPositions, ({ fields }) => fields)
-  const possibleMatches = items.flatMap(({ fields }, index) => {
+      recordMatch(index, positionsByComparableJson.get(comparableJson)?.pop())
+  const positionsByField = indexPositionsByText(
+    earlierItems,
+    takenPositions,
+    ({ fieldNameValueTexts }) => fieldNameValueTexts,
+  )
+  const possibleMatches = items.flatMap(({ fieldNameValueTexts }, index) => {
     if (matchedPositions[index] !== undefined) return []
-    const ownFields = new Set(fields)
-    const suggestedPositions = fields
+    const ownFields = new Set(fieldNameValueTexts)
+    const suggestedPositions = fieldNameValueTexts
       .map((field) => positionsByField.get(field) ?? [])
       .filter(({ length }) => length === 1)
     return Array.from(
       new Set([...(hasSameLength ? [index] : []), ...suggestedPositions.flat()]),
       (earlierIndex) => {
         const sharedFieldCount =
-          earlierItems[earlierIndex]?.fields.filter((field) => ownFields.has(field)).length ?? 0
+          earlierItems[earlierIndex]?.fieldNameValueTexts.filter((field) => ownFields.has(field)).length ?? 0
         return {
           at: index,
           from: earlierIndex,
@@ -203,9 +220,9 @@ function matchItems(
  * positions of the items with that text, in descending order.
  */
 function indexPositionsByText(
-  items: readonly ItemSignature[],
+  items: readonly ArrayItemMatchData[],
   takenPositions: ReadonlySet<number | undefined>,
-  textsOf: (item: ItemSignature) => readonly string[],
+  textsOf: (item: ArrayItemMatchData) => readonly string[],
 ): ReadonlyMap<string, number[]> {
   const positionsByText = new Map<string, number[]>()
   for (const [index, item] of [...items.entries()].reverse()) {

@@ -14,20 +14,20 @@
 
 import { jsonText } from '../operations.ts'
 import {
-  type Fingerprint,
+  type ComparableJson,
+  comparableJsonOf,
   fieldOf,
   findItemsAsRead,
-  fingerprintOf,
   isPlainObject,
-  type PartSnapshot,
   parseExactly,
   type SnapshotByObject,
   snapshotOfPart,
+  type ValuePartSnapshot,
 } from './parts.ts'
 import { type SchemaIssue, type StandardSchema, unreadableValueError } from './schema.ts'
 
 /** The JSON to store, and the output that a later read of that JSON returns. */
-export type EncodedValue<Output> = { readonly text: string; readonly value: Output }
+export type EncodedValue<Output> = { readonly jsonText: string; readonly value: Output }
 
 type ValidationResult<Output> =
   (EncodedValue<Output> & { readonly issues?: undefined }) | { readonly issues: readonly SchemaIssue[] }
@@ -46,9 +46,9 @@ export class ValueRewriter<Output> {
    * the schema's output equals the stored JSON. No snapshot is needed then, because the schema has neither
    * stripped nor added a field.
    */
-  remember(stored: Uint8Array, output: Output): PartSnapshot | undefined {
+  snapshotValueAsRead(stored: Uint8Array, output: Output): ValuePartSnapshot | undefined {
     const text = new TextDecoder().decode(stored)
-    return fingerprintOf(output) === text
+    return comparableJsonOf(output) === text
       ? undefined
       : snapshotOfPart(output, parseExactly(text), this.#snapshotByObject)
   }
@@ -61,47 +61,56 @@ export class ValueRewriter<Output> {
   async encode(
     key: string,
     value: unknown,
-    earlierSnapshot: PartSnapshot | undefined,
+    earlierSnapshot: ValuePartSnapshot | undefined,
   ): Promise<EncodedValue<Output>> {
     const validation = await this.#chooseEncoding(
-      new JsonDraft({ key, value, earlier: earlierSnapshot }, this.#snapshotByObject),
+      new JsonDraft({ key, value, earlierSnapshot }, this.#snapshotByObject),
     )
     if (validation.issues === undefined) return validation
     throw await unreadableValueError(this.#schema, { key, value }, validation.issues)
   }
 
   async #chooseEncoding(draft: JsonDraft): Promise<ValidationResult<Output>> {
-    const { hiddenFields, addedFields, changedFields } = draft
-    const withoutAddedFields = await this.#validateJson(draft.text(hiddenFields, []))
-    if (hiddenFields.size + addedFields.length === 0) return withoutAddedFields
-    const withoutHiddenFields = await this.#validateJson(draft.text(new Set(), addedFields))
-    const isUnchangedAt = ({ value }: EncodedValue<Output>, { path, fingerprint }: ValueLocation) =>
-      fingerprintOf(path.reduce<unknown>((part, name) => Object(part)[name], value)) === fingerprint
+    const { schemaStrippedFields, schemaAddedFields, callerChangedFields } = draft
+    const withoutAddedFields = await this.#validateJson(draft.serializeWithFields(schemaStrippedFields, []))
+    if (schemaStrippedFields.size + schemaAddedFields.length === 0) return withoutAddedFields
+    const withoutStrippedFields = await this.#validateJson(
+      draft.serializeWithFields(new Set(), schemaAddedFields),
+    )
+    const isUnchangedAt = ({ value }: EncodedValue<Output>, { path, comparableJson }: ValueLocation) =>
+      comparableJsonOf(path.reduce<unknown>((part, name) => Object(part)[name], value)) === comparableJson
     const hasAllChanges = (validation: ValidationResult<Output>): validation is EncodedValue<Output> =>
       validation.issues === undefined &&
-      (withoutHiddenFields.issues !== undefined ||
-        changedFields.every(
-          (location) => !isUnchangedAt(validation, location) || isUnchangedAt(withoutHiddenFields, location),
+      (withoutStrippedFields.issues !== undefined ||
+        callerChangedFields.every(
+          (location) =>
+            !isUnchangedAt(validation, location) || isUnchangedAt(withoutStrippedFields, location),
         ))
     if (hasAllChanges(withoutAddedFields)) {
       // A field that the schema has added, such as a default, is normally not stored, because the next read
       // adds it again. It is stored if that read would give another value, as with a random default, because
       // the caller may rely on the value that it has seen.
-      const unstableDefaults = addedFields.filter((location) => !isUnchangedAt(withoutAddedFields, location))
-      const withUnstableDefaults =
-        unstableDefaults.length === 0
+      const nondeterministicDefaults = schemaAddedFields.filter(
+        (location) => !isUnchangedAt(withoutAddedFields, location),
+      )
+      const withNondeterministicDefaults =
+        nondeterministicDefaults.length === 0
           ? withoutAddedFields
-          : await this.#validateJson(draft.text(hiddenFields, unstableDefaults))
-      return hasAllChanges(withUnstableDefaults) ? withUnstableDefaults : withoutAddedFields
+          : await this.#validateJson(
+              draft.serializeWithFields(schemaStrippedFields, nondeterministicDefaults),
+            )
+      return hasAllChanges(withNondeterministicDefaults) ? withNondeterministicDefaults : withoutAddedFields
     }
-    let bestEncoding = withoutHiddenFields
-    let keptHiddenFields = new Set<string>()
-    for (const name of hiddenFields) {
-      const candidateHiddenFields = new Set([...keptHiddenFields, name])
-      const validation = await this.#validateJson(draft.text(candidateHiddenFields, addedFields))
+    let bestEncoding = withoutStrippedFields
+    let keptStrippedFields = new Set<string>()
+    for (const name of schemaStrippedFields) {
+      const candidateStrippedFields = new Set([...keptStrippedFields, name])
+      const validation = await this.#validateJson(
+        draft.serializeWithFields(candidateStrippedFields, schemaAddedFields),
+      )
       if (hasAllChanges(validation)) {
         bestEncoding = validation
-        keptHiddenFields = candidateHiddenFields
+        keptStrippedFields = candidateStrippedFields
       }
     }
     return bestEncoding
@@ -109,21 +118,21 @@ export class ValueRewriter<Output> {
 
   async #validateJson(text: string): Promise<ValidationResult<Output>> {
     const result = await this.#schema['~standard'].validate(JSON.parse(text))
-    return result.issues === undefined ? { text, value: result.value } : result
+    return result.issues === undefined ? { jsonText: text, value: result.value } : result
   }
 }
 
 type ValuePath = readonly (string | number)[]
 
 /** A path in the caller's value, and the fingerprint that the schema's output had at that path. */
-type ValueLocation = { readonly path: ValuePath; readonly fingerprint: Fingerprint }
+type ValueLocation = { readonly path: ValuePath; readonly comparableJson: ComparableJson }
 
 /** The caller's value, with the stored JSON in place of every unchanged part. */
 class JsonDraft {
   /** The names of the stored fields that the schema has stripped, so that the caller has not seen them. */
-  readonly hiddenFields = new Set<string>()
-  readonly addedFields: ValueLocation[] = []
-  readonly changedFields: ValueLocation[] = []
+  readonly schemaStrippedFields = new Set<string>()
+  readonly schemaAddedFields: ValueLocation[] = []
+  readonly callerChangedFields: ValueLocation[] = []
   readonly #key: string
   readonly #snapshotByObject: SnapshotByObject
   readonly #mergedValue: unknown
@@ -138,67 +147,83 @@ class JsonDraft {
     {
       key,
       value,
-      earlier: earlierSnapshot,
-    }: { readonly key: string; readonly value: unknown; readonly earlier?: PartSnapshot | undefined },
+      earlierSnapshot,
+    }: {
+      readonly key: string
+      readonly value: unknown
+      readonly earlierSnapshot?: ValuePartSnapshot | undefined
+    },
     snapshotByObject: SnapshotByObject,
   ) {
     this.#key = key
     this.#snapshotByObject = snapshotByObject
     // A value without a fingerprint may have a cycle, on which the merge below would never end. `jsonText` is
     // called only to throw the error for such a value.
-    if (fingerprintOf(value) === undefined) jsonText(key, value)
+    if (comparableJsonOf(value) === undefined) jsonText(key, value)
     this.#mergedValue = this.#merge(value, earlierSnapshot, [])
   }
 
-  text(hiddenFields: Iterable<string>, addedFields: readonly ValueLocation[]): string {
-    this.#includedFields = new Set([...hiddenFields, ...addedFields])
+  serializeWithFields(
+    schemaStrippedFields: Iterable<string>,
+    schemaAddedFields: readonly ValueLocation[],
+  ): string {
+    this.#includedFields = new Set([...schemaStrippedFields, ...schemaAddedFields])
     return jsonText(this.#key, this.#mergedValue)
   }
 
-  #merge(value: unknown, snapshotAtPath: PartSnapshot | undefined, path: ValuePath): unknown {
+  #merge(value: unknown, snapshotAtPath: ValuePartSnapshot | undefined, path: ValuePath): unknown {
     const earlierSnapshot = this.#snapshotByObject.get(Object(value)) ?? snapshotAtPath
-    if (earlierSnapshot?.fingerprint !== undefined && fingerprintOf(value) === earlierSnapshot.fingerprint) {
-      if (earlierSnapshot.stored !== undefined) return earlierSnapshot.stored
+    if (
+      earlierSnapshot?.comparableJson !== undefined &&
+      comparableJsonOf(value) === earlierSnapshot.comparableJson
+    ) {
+      if (earlierSnapshot.storedValue !== undefined) return earlierSnapshot.storedValue
       if (typeof path.at(-1) === 'string')
-        return this.#addedField(value, { path, fingerprint: earlierSnapshot.fingerprint })
+        return this.#recordSchemaAddedField(value, { path, comparableJson: earlierSnapshot.comparableJson })
     } else if (earlierSnapshot !== undefined)
-      this.changedFields.push({ path, fingerprint: earlierSnapshot.fingerprint })
+      this.callerChangedFields.push({ path, comparableJson: earlierSnapshot.comparableJson })
     if (isPlainObject(value)) return this.#mergeFields(value, earlierSnapshot, path)
     if (!Array.isArray(value)) return copyThroughJson(value)
     const currentItems = [...value]
     const itemSnapshots =
-      earlierSnapshot?.items === undefined
+      earlierSnapshot?.itemSnapshots === undefined
         ? []
-        : findItemsAsRead(currentItems, earlierSnapshot.items, this.#snapshotByObject)
+        : findItemsAsRead(currentItems, earlierSnapshot.itemSnapshots, this.#snapshotByObject)
     return currentItems.map((item, index) => this.#merge(item, itemSnapshots[index], [...path, index]))
   }
 
   #mergeFields(
     value: Readonly<Record<string, unknown>>,
-    earlierSnapshot: PartSnapshot | undefined,
+    earlierSnapshot: ValuePartSnapshot | undefined,
     path: ValuePath,
   ): object {
-    const stored = isPlainObject(earlierSnapshot?.stored) ? earlierSnapshot.stored : {}
-    const visibleFieldNames = new Set([...Object.keys(value), ...(earlierSnapshot?.fields?.keys() ?? [])])
+    const stored = isPlainObject(earlierSnapshot?.storedValue) ? earlierSnapshot.storedValue : {}
+    const visibleFieldNames = new Set([
+      ...Object.keys(value),
+      ...(earlierSnapshot?.fieldSnapshots?.keys() ?? []),
+    ])
     const fields = Array.from(new Set([...Object.keys(stored), ...visibleFieldNames]), (name) => {
       if (visibleFieldNames.has(name))
-        return [name, this.#merge(fieldOf(value, name), earlierSnapshot?.fields?.get(name), [...path, name])]
-      this.hiddenFields.add(name)
-      return [name, this.#selectableField(name, stored[name])]
+        return [
+          name,
+          this.#merge(fieldOf(value, name), earlierSnapshot?.fieldSnapshots?.get(name), [...path, name]),
+        ]
+      this.schemaStrippedFields.add(name)
+      return [name, this.#serializeOnlyIfIncluded(name, stored[name])]
     })
     return Object.fromEntries(fields)
   }
 
-  #addedField(value: unknown, location: ValueLocation): unknown {
+  #recordSchemaAddedField(value: unknown, location: ValueLocation): unknown {
     // A field that the schema has added is not stored if JSON cannot represent its value, such as a `bigint`
     // or a `Set`. The fingerprint marks such values with NUL. Nothing is lost, because the schema adds the
     // field again at the next read.
-    if (value === undefined || location.fingerprint?.includes('"\\u0000')) return undefined
-    this.addedFields.push(location)
-    return this.#selectableField(location, copyThroughJson(value))
+    if (value === undefined || location.comparableJson?.includes('"\\u0000')) return undefined
+    this.schemaAddedFields.push(location)
+    return this.#serializeOnlyIfIncluded(location, copyThroughJson(value))
   }
 
-  #selectableField(fieldId: string | ValueLocation, value: unknown): object {
+  #serializeOnlyIfIncluded(fieldId: string | ValueLocation, value: unknown): object {
     return { toJSON: () => (this.#includedFields.has(fieldId) ? value : undefined) }
   }
 }

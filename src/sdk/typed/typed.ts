@@ -86,7 +86,7 @@ type BaseStore = KeyValueStore &
     count(options: CountOptions): Promise<KeyCount>
     mirrorDecoded<Output>(view: MirrorView<Output>, options: MirrorOptions): Promise<Mirror<Output>>
     register(key: string, value: Value, options: RegisterOptions): Promise<Registration>
-    reserve(keys: readonly string[]): PlaceInWriteOrder
+    reserveWriteOrderPlace(keys: readonly string[]): PlaceInWriteOrder
     updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
   }
 
@@ -131,14 +131,16 @@ export class TypedStore<Input, Output = Input> {
   async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
     // Reserves the write's place in the client's order of writes before the async validation, so that no
     // later write overtakes it.
-    const reservedPlace = this.#store.reserve([this.#prefix + key])
+    const writeOrderPlace = this.#store.reserveWriteOrderPlace([this.#prefix + key])
     try {
       const text = await this.#validateAndEncode(key, value)
       const orderedOptions =
-        typeof options === 'object' ? withReservedPlace(reservedPlace, withJsonContentType(options)) : options
+        typeof options === 'object'
+          ? withReservedPlace(writeOrderPlace, withJsonContentType(options))
+          : options
       return await this.#store.set(this.#prefix + key, text, orderedOptions)
     } finally {
-      reservedPlace.leave()
+      writeOrderPlace.leave()
     }
   }
 
@@ -169,7 +171,8 @@ export class TypedStore<Input, Output = Input> {
     const computeNewJson = async (entry: Entry | undefined) => {
       const rewriter = new ValueRewriter(this.#schema)
       const currentValue = entry && { value: await this.#decodeValue(key, entry.value) }
-      const valueAsRead = entry && currentValue && rewriter.remember(entry.value, currentValue.value)
+      const valueAsRead =
+        entry && currentValue && rewriter.snapshotValueAsRead(entry.value, currentValue.value)
       const newValue = await change(currentValue?.value)
       if (newValue === undefined) {
         // The value is parsed again, because the function may have changed its argument.
@@ -178,12 +181,12 @@ export class TypedStore<Input, Output = Input> {
       }
       const encodedValue = await rewriter.encode(key, newValue, valueAsRead)
       lastResult = encodedValue
-      return encodedValue.text
+      return encodedValue.jsonText
     }
     const request = {
       key: this.#prefix + checkUnicode(key, 'key', 'invalid-key'),
       change: computeNewJson,
-      newContentType: jsonType,
+      contentTypeIfCreated: jsonType,
     }
     const updateResult = await this.#store.updateKey(request, options)
     return updateResult && lastResult && { ...updateResult, key, value: lastResult.value }
@@ -232,7 +235,7 @@ export class TypedStore<Input, Output = Input> {
     options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
     const entryPairs = Array.from(entries, ([key, value]) => [key, value] as const)
-    const reservedPlace = this.#store.reserve(entryPairs.map(([key]) => this.#prefix + key))
+    const writeOrderPlace = this.#store.reserveWriteOrderPlace(entryPairs.map(([key]) => this.#prefix + key))
     try {
       const encodedEntries = await Promise.all(
         entryPairs.map(
@@ -243,12 +246,12 @@ export class TypedStore<Input, Output = Input> {
       // An atomic call is a single request, which takes over the reserved place and waits there within its
       // own timeout. A non-atomic call makes several requests, so it waits for the earlier writes first.
       if (jsonOptions.atomic ?? true)
-        return await this.#store.setMany(encodedEntries, withReservedPlace(reservedPlace, jsonOptions))
-      return await runInWriteOrder(reservedPlace, jsonOptions, (orderedOptions) =>
+        return await this.#store.setMany(encodedEntries, withReservedPlace(writeOrderPlace, jsonOptions))
+      return await runInWriteOrder(writeOrderPlace, jsonOptions, (orderedOptions) =>
         this.#store.setMany(encodedEntries, orderedOptions),
       )
     } finally {
-      reservedPlace.leave()
+      writeOrderPlace.leave()
     }
   }
 
@@ -383,7 +386,7 @@ export class TypedStore<Input, Output = Input> {
     if (prefix.length + key.length === 0) prefix.push(this.#prefix)
     return typedWatch(this.#store.watch({ ...options, prefix, key }), {
       prefix: this.#prefix,
-      hides: isLockKey,
+      hidesKey: isLockKey,
       decode: (entry) => skipOnSchemaError(this.#decodeEntry(entry), onInvalid),
     })
   }
@@ -401,7 +404,7 @@ export class TypedStore<Input, Output = Input> {
       })
     const prefix = this.#prefix + checkUnicode(options.prefix ?? '', 'prefix')
     return this.#store.mirrorDecoded(
-      { decode: (entry, key) => this.#decodeValue(key, entry.value), hides: isLockKey },
+      { decode: (entry, key) => this.#decodeValue(key, entry.value), hidesKey: isLockKey },
       { ...options, prefix },
     )
   }

@@ -3,7 +3,13 @@
 import type { UndoPage } from '../../protocol/undo.ts'
 import type { UndoCounts } from './types.ts'
 
-export const noCounts: UndoCounts = { created: 0, overwritten: 0, deleted: 0, unchanged: 0, skipped: {} }
+export const zeroUndoCounts: UndoCounts = {
+  created: 0,
+  overwritten: 0,
+  deleted: 0,
+  unchanged: 0,
+  skipped: {},
+}
 
 const countFieldByAction = { create: 'created', overwrite: 'overwritten', delete: 'deleted' } as const
 

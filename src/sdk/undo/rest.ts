@@ -7,12 +7,12 @@ import { pack } from '../transport/codec.ts'
 import { queryString, storePath } from '../transport/paths.ts'
 import type { Requester } from '../transport/requester.ts'
 import { clusterTimeAgo, parseResponseAs } from '../transport/responses.ts'
-import type { Effect } from '../transport/retry-rules.ts'
+import type { RequestEffect } from '../transport/retry-rules.ts'
 import type { UndoBackend } from './types.ts'
 
-export function restUndo(requester: Requester): UndoBackend {
+export function createRestUndoBackend(requester: Requester): UndoBackend {
   return {
-    async timeAgo(_store, agoMs, { signal }) {
+    async clusterTimeAgo(_store, agoMs, { signal }) {
       const response = await requester.send({ method: 'GET', path: '/v1/me', effect: 'none', signal })
       return clusterTimeAgo(parseResponseAs(response, Me), agoMs)
     },
@@ -35,7 +35,7 @@ export function restUndo(requester: Requester): UndoBackend {
 function postRequest(
   path: string,
   query: Readonly<Record<string, string | number | boolean | undefined>>,
-): { readonly method: 'POST'; readonly path: string; readonly effect: Effect } {
+): { readonly method: 'POST'; readonly path: string; readonly effect: RequestEffect } {
   const queryEntries = Object.entries(query).map(([name, value]) => [name, value?.toString()])
   return {
     method: 'POST',

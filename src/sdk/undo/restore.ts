@@ -5,7 +5,7 @@ import { operationLimits } from '../../protocol/rest.ts'
 import { checkUnicode } from '../operations.ts'
 import { checkStoreName } from '../transport/paths.ts'
 import { readBackup } from './backup-reader.ts'
-import { addPageToCounts, noCounts, writtenKeyCountOf } from './counts.ts'
+import { addPageToCounts, writtenKeyCountOf, zeroUndoCounts } from './counts.ts'
 import type { BackupKey, BackupSource, RestoreOptions, UndoBackend, UndoCounts } from './types.ts'
 
 export async function restore(
@@ -24,7 +24,7 @@ export async function restore(
     ifAbsent: Boolean(options.ifAbsent),
     dryRun: Boolean(options.dryRun),
   }
-  let counts = noCounts
+  let counts = zeroUndoCounts
   let cursor: string | undefined
 
   const sendKeys = async (keys: readonly BackupKey[], backupRevision: number): Promise<void> => {

@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { formatPoint, resolvePoint } from '../history.ts'
 import { checkUnicode } from '../operations.ts'
-import { addPageToCounts, noCounts } from './counts.ts'
+import { addPageToCounts, zeroUndoCounts } from './counts.ts'
 import type { RevertOptions, RevertResult, UndoBackend } from './types.ts'
 
 export async function revert(
@@ -27,7 +27,7 @@ export async function revert(
     includeExpired,
     dryRun: Boolean(options.dryRun),
   }
-  let counts = noCounts
+  let counts = zeroUndoCounts
   for (let cursor: string | undefined; ; ) {
     const page = await backend.revert(store, { ...query, cursor }, { signal })
     counts = addPageToCounts(counts, page)

@@ -91,9 +91,9 @@ export interface StoreUndo {
   restore(backup: BackupSource, options?: RestoreOptions): Promise<UndoCounts>
 }
 
-type Query<Options> = Omit<Options, 'signal' | 'onProgress' | 'to'>
+type UndoQueryOf<Options> = Omit<Options, 'signal' | 'onProgress' | 'to'>
 
-type RevertQuery = Query<RevertOptions> & { readonly to: string; readonly cursor: string | undefined }
+type RevertQuery = UndoQueryOf<RevertOptions> & { readonly to: string; readonly cursor: string | undefined }
 
 export type BackupKey = {
   readonly key: string
@@ -102,7 +102,7 @@ export type BackupKey = {
   readonly expires?: string
 }
 
-type RestoreQuery = Query<RestoreOptions> & {
+type RestoreQuery = UndoQueryOf<RestoreOptions> & {
   readonly keys: readonly BackupKey[]
   readonly backupRevision: number
   readonly continued: boolean
@@ -112,7 +112,7 @@ type RestoreQuery = Query<RestoreOptions> & {
 /** Executes reverts and restores. Each call handles one page, and is safe to retry. */
 export type UndoBackend = {
   /** The cluster's time `ms` ago, in milliseconds since the epoch. */
-  timeAgo(store: string, ms: number, options: CallOptions): Promise<number>
+  clusterTimeAgo(store: string, ms: number, options: CallOptions): Promise<number>
   revert(store: string, query: RevertQuery, options: CallOptions): Promise<RevertPage>
   restore(store: string, query: RestoreQuery, options: CallOptions): Promise<UndoPage>
 }

@@ -3,7 +3,13 @@
 import { withValueReaders } from '../entry.ts'
 import { fromBase64, readExpiryField } from '../results.ts'
 import type { ServerSentEvent } from '../transport/byte-lines.ts'
-import { type Fields, readDate, readInteger, readOptional, readString } from '../transport/responses.ts'
+import {
+  type ResponseFields,
+  readDate,
+  readInteger,
+  readOptional,
+  readString,
+} from '../transport/responses.ts'
 import { markAsLastOfRevision, progressEvent, type StreamEvent } from './revision-ends.ts'
 
 /**
@@ -50,11 +56,11 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): StreamEven
  * `REVISION.N`, and the node flags the final one with `last`. The only change of a revision has no flag, and
  * its id has no `.N`.
  */
-function endsRevision(body: Fields, id: string | undefined): boolean {
+function endsRevision(body: ResponseFields, id: string | undefined): boolean {
   return body['last'] === true || (id !== undefined && !id.includes('.'))
 }
 
-function timeAndAuthorOf(body: Fields): { readonly time?: Date; readonly by?: string } {
+function timeAndAuthorOf(body: ResponseFields): { readonly time?: Date; readonly by?: string } {
   return {
     ...readOptional(body, 'time', readDate),
     ...readOptional(body, 'by', readString),
@@ -66,8 +72,8 @@ function requireId(event: string, id: string | undefined): string {
   return id
 }
 
-function parseEventData(data: string): Fields {
+function parseEventData(data: string): ResponseFields {
   const parsed: unknown = JSON.parse(data)
   if (typeof parsed !== 'object' || parsed === null) throw new Error('an event has no fields')
-  return parsed as Fields
+  return parsed as ResponseFields
 }

@@ -12,7 +12,7 @@ export type StreamEvent = Exclude<WatchEvent, { readonly type: 'reset' }>
 
 type DeliveryOptions = {
   /** Whether the event is for this watch. */
-  readonly isWanted: boolean
+  readonly isForThisWatch: boolean
   /**
    * Whether the node reports the end of a revision at once. An older node takes up to 5 s for that. With such
    * a node, changes are delivered without delay, and a `progress` event marks the end of the revision.
@@ -48,12 +48,12 @@ export class RevisionEndMarker {
    * Passes one event of the stream to the watch, at once or after a delay. The caller must pass every event
    * once and in order, including those for other watches, but not the keys of a snapshot.
    */
-  process(event: StreamEvent, { isWanted, reportsRevisionEnds }: DeliveryOptions): void {
+  process(event: StreamEvent, { isForThisWatch, reportsRevisionEnds }: DeliveryOptions): void {
     const unfinishedRevision = this.#unfinishedRevision
     const isProgress = event.type === 'progress'
     if (
       unfinishedRevision !== undefined &&
-      (isProgress || event.revision > unfinishedRevision || (!isWanted && event.last === true))
+      (isProgress || event.revision > unfinishedRevision || (!isForThisWatch && event.last === true))
     ) {
       const deferredChange = this.#deferredChange
       this.#deferredChange = undefined
@@ -68,7 +68,7 @@ export class RevisionEndMarker {
         )
       else if (!isProgress) this.#emit(progressEvent(unfinishedRevision))
     }
-    if (!isWanted) return
+    if (!isForThisWatch) return
     this.flush()
     if (event.last !== true) this.#unfinishedRevision = event.revision
     if (event.last !== true && reportsRevisionEnds) this.#deferredChange = event

@@ -16,7 +16,7 @@ export class SnapshotTimeSlice {
   #startedAt = 0
 
   /** Whether the stream should yield now. Must be called for each key. */
-  isDue(): boolean {
+  shouldYield(): boolean {
     if (this.#keyCount === 0) this.#startedAt = performance.now()
     this.#keyCount += 1
     return this.#keyCount % keysPerClockCheck === 0 && performance.now() - this.#startedAt >= sliceMs

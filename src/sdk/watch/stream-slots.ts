@@ -13,7 +13,7 @@ type LockManager = {
   request(name: string, options: { ifAvailable: true }, onLock: (lock: unknown) => unknown): Promise<unknown>
 }
 
-const freeNothing = (): void => {}
+const noOpRelease = (): void => {}
 
 /**
  * Reserves one of the streams that the browser's tabs may keep open to this endpoint. Resolves with the
@@ -24,10 +24,13 @@ export async function takeStreamSlot(endpoint: string): Promise<(() => void) | u
   const lockManager = isBrowser
     ? (globalThis as { navigator?: { locks?: LockManager } }).navigator?.locks
     : undefined
-  if (lockManager === undefined) return freeNothing
+  if (lockManager === undefined) return noOpRelease
   for (let slotNumber = 0; slotNumber < maxStreamsPerEndpoint; slotNumber += 1) {
-    const freeSlot = await tryLock(lockManager, `trivet stream ${slotNumber} ${new URL(endpoint).origin}`)
-    if (freeSlot !== undefined) return freeSlot
+    const releaseStreamSlot = await tryLock(
+      lockManager,
+      `trivet stream ${slotNumber} ${new URL(endpoint).origin}`,
+    )
+    if (releaseStreamSlot !== undefined) return releaseStreamSlot
   }
   return undefined
 }
@@ -36,10 +39,12 @@ function tryLock(lockManager: LockManager, name: string): Promise<(() => void) |
   return new Promise((resolve) => {
     lockManager
       .request(name, { ifAvailable: true }, (lock) =>
-        lock === null ? resolve(undefined) : new Promise<void>((freeSlot) => resolve(freeSlot)),
+        lock === null
+          ? resolve(undefined)
+          : new Promise<void>((releaseStreamSlot) => resolve(releaseStreamSlot)),
       )
       // In a sandboxed frame the browser refuses every Web Lock. Watches must still work there, so the stream
       // is allowed without being counted.
-      .catch(() => resolve(freeNothing))
+      .catch(() => resolve(noOpRelease))
   })
 }

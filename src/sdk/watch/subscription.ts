@@ -29,26 +29,26 @@ export class KeyFilter {
     this.#keys = new Set(keys)
   }
 
-  get isAll(): boolean {
+  get matchesAllKeys(): boolean {
     return (this.#prefixes.size === 0 && this.#keys.size === 0) || this.#prefixes.has('')
   }
 
-  get parameters(): readonly (readonly [name: 'prefix' | 'key', value: string])[] {
-    if (this.isAll) return []
+  get queryParameters(): readonly (readonly [name: 'prefix' | 'key', value: string])[] {
+    if (this.matchesAllKeys) return []
     const prefixes = Array.from(this.#prefixes, (prefix) => ['prefix', prefix] as const)
     return [...prefixes, ...Array.from(this.#keys, (key) => ['key', key] as const)]
   }
 
   matches(key: string): boolean {
-    if (this.isAll || this.#keys.has(key)) return true
+    if (this.matchesAllKeys || this.#keys.has(key)) return true
     for (const prefix of this.#prefixes) if (key.startsWith(prefix)) return true
     return false
   }
 
   includes(other: KeyFilter): boolean {
-    if (this.isAll) return true
-    if (other.isAll) return false
-    return other.parameters.every(([name, value]) =>
+    if (this.matchesAllKeys) return true
+    if (other.matchesAllKeys) return false
+    return other.queryParameters.every(([name, value]) =>
       name === 'key' ? this.matches(value) : [...this.#prefixes].some((prefix) => value.startsWith(prefix)),
     )
   }
@@ -59,12 +59,12 @@ export class KeyFilter {
  * stream allows.
  */
 export function combineFilters(filters: readonly KeyFilter[]): KeyFilter | undefined {
-  if (filters.some(({ isAll }) => isAll)) return new KeyFilter([], [])
-  const parameters = filters.flatMap((filter) => filter.parameters)
+  if (filters.some(({ matchesAllKeys }) => matchesAllKeys)) return new KeyFilter([], [])
+  const parameters = filters.flatMap((filter) => filter.queryParameters)
   const valuesOfParameter = (parameterName: 'prefix' | 'key'): string[] =>
     parameters.filter(([name]) => name === parameterName).map(([, value]) => value)
   const combinedFilter = new KeyFilter(valuesOfParameter('prefix'), valuesOfParameter('key'))
-  return combinedFilter.parameters.length > maxFilters ? undefined : combinedFilter
+  return combinedFilter.queryParameters.length > maxFilters ? undefined : combinedFilter
 }
 
 type QueuedEvent = { readonly event: WatchEvent; readonly bytes: number }
@@ -72,8 +72,8 @@ type QueuedEvent = { readonly event: WatchEvent; readonly bytes: number }
 /** The stream that serves a watch. */
 type ServingStream = {
   /** Tells the stream that the watch has ended. */
-  leave(): void
-  refresh(): void
+  removeWatch(): void
+  reopenIfCaughtUp(): void
 }
 
 export class Subscription {
@@ -82,7 +82,7 @@ export class Subscription {
    * Whether this watch may share a stream with other watches. It becomes false when a shared stream is
    * refused, as for a URL that is too long, because the next shared stream would be refused too.
    */
-  mayShare = true
+  mayShareStream = true
   #position: WatchPosition | undefined
   /**
    * Where the next stream begins when there is no position yet: with a snapshot, or with the changes from now
@@ -100,7 +100,7 @@ export class Subscription {
   readonly #queue: QueuedEvent[] = []
   #queuedBytes = 0
   #failure: { readonly error: unknown } | undefined
-  #isParked = false
+  #isDetachedAsTooSlow = false
   #hasOpenedStream = false
   #wakeReader: (() => void) | undefined
   #wakeStream: (() => void) | undefined
@@ -126,33 +126,33 @@ export class Subscription {
     return this.#position === undefined && this.#startMode === 'snapshot'
   }
 
-  get startsNow(): boolean {
+  get startsAtCurrentRevision(): boolean {
     return this.#position === undefined && this.#startMode === 'now'
   }
 
-  get isFull(): boolean {
+  get isQueueFull(): boolean {
     return this.#queuedBytes > maxQueuedBytes
   }
 
-  get isDrained(): boolean {
+  get isQueueEmpty(): boolean {
     return this.#queue.length === 0
   }
 
   /** Whether a stream has ever been open for this watch. */
-  get isEstablished(): boolean {
+  get hasOpenedStream(): boolean {
     return this.#hasOpenedStream
   }
 
   /** Whether the watch was taken off its stream because its reader was too slow. */
-  get isParked(): boolean {
-    return this.#isParked
+  get isDetachedAsTooSlow(): boolean {
+    return this.#isDetachedAsTooSlow
   }
 
   // ── for the stream ───────────────────────────────────────────────────────────────────────────────────────────
 
   /** Records that a stream now serves this watch. */
   attachTo(stream: ServingStream): void {
-    this.#isParked = false
+    this.#isDetachedAsTooSlow = false
     this.#stream = stream
   }
 
@@ -161,7 +161,7 @@ export class Subscription {
    * snapshot, the reader gets a `reset` event, because the keys that it has received may have been deleted
    * since.
    */
-  begin(): void {
+  prepareForNewStream(): void {
     if (this.#isInSnapshot) this.#enqueueEvent({ type: 'reset' })
     this.#isInSnapshot = false
   }
@@ -201,7 +201,7 @@ export class Subscription {
    * The stream would miss that write, so the position is then set before the write. Resolves with true in
    * that case, and the caller must reopen the stream.
    */
-  async beginAt(revision: number): Promise<boolean> {
+  async chooseStartPosition(revision: number): Promise<boolean> {
     const deadline = performance.now() + maxWriteWaitMs
     // Polls instead of awaiting the writes, because in Cloudflare Workers a request must not await the
     // promise of another request.
@@ -216,9 +216,9 @@ export class Subscription {
    * the keys of a snapshot. `reportsRevisionEnds` is true if the node reports the end of a revision at once.
    */
   deliver(event: StreamEvent, position: WatchPosition | undefined, reportsRevisionEnds: boolean): void {
-    const isWanted = event.type === 'progress' || this.filter.matches(event.key)
+    const isForThisWatch = event.type === 'progress' || this.filter.matches(event.key)
     if (position === undefined) {
-      if (!isWanted) return
+      if (!isForThisWatch) return
       this.#isInSnapshot = true
       this.#enqueueEvent(event)
       return
@@ -231,7 +231,7 @@ export class Subscription {
     }
     this.#position = position
     this.#isInSnapshot = false
-    this.#revisionEnds.process(event, { isWanted, reportsRevisionEnds })
+    this.#revisionEnds.process(event, { isForThisWatch, reportsRevisionEnds })
   }
 
   /** Starts again with a snapshot, because the server no longer has the next events. */
@@ -249,15 +249,15 @@ export class Subscription {
     this.#wakeReader?.()
   }
 
-  park(): void {
-    this.#isParked = true
+  detachAsTooSlow(): void {
+    this.#isDetachedAsTooSlow = true
     this.#stream = undefined
     this.#wakeReader?.()
   }
 
   /** Resolves when the queue has space for more events. Rejects with the signal's reason. */
   async waitForCapacity(signal: AbortSignal): Promise<void> {
-    while (this.isFull) {
+    while (this.isQueueFull) {
       signal.throwIfAborted()
       const { promise, resolve, reject } = withResolvers<void>()
       const onAbort = (): void => reject(signal.reason)
@@ -279,7 +279,7 @@ export class Subscription {
       const queuedEvent = this.#queue.shift()
       if (queuedEvent !== undefined) {
         this.#queuedBytes -= queuedEvent.bytes
-        if (!this.isFull) this.#wakeStream?.()
+        if (!this.isQueueFull) this.#wakeStream?.()
         return queuedEvent.event
       }
       if (this.#failure !== undefined) throw this.#failure.error
@@ -291,14 +291,14 @@ export class Subscription {
     }
   }
 
-  leave(): void {
-    this.#stream?.leave()
+  leaveStream(): void {
+    this.#stream?.removeWatch()
     this.#stream = undefined
   }
 
   /** Reopens the watch's stream, to get a `progress` event at once. */
-  refresh(): void {
-    this.#stream?.refresh()
+  reopenStream(): void {
+    this.#stream?.reopenIfCaughtUp()
   }
 
   #enqueueEvent(event: WatchEvent): void {

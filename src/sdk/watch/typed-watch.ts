@@ -14,7 +14,7 @@ export type TypedWatchEvent<T> =
  */
 type TypedView<T> = {
   readonly prefix: string
-  hides(key: string): boolean
+  hidesKey(key: string): boolean
   decode(entry: Entry): Promise<{ readonly value: T } | undefined>
 }
 
@@ -31,7 +31,7 @@ export function typedWatch<T>(
 
 async function* convertEvents<T>(
   events: AsyncIterable<WatchEvent>,
-  { prefix, hides, decode }: TypedView<T>,
+  { prefix, hidesKey, decode }: TypedView<T>,
 ): AsyncGenerator<TypedWatchEvent<T>, void, undefined> {
   try {
     yield { type: 'reset' }
@@ -42,7 +42,7 @@ async function* convertEvents<T>(
       }
       const key = event.key.slice(prefix.length)
       let typedEvent: TypedWatchEvent<T> | undefined
-      if (hides(event.key)) typedEvent = undefined
+      if (hidesKey(event.key)) typedEvent = undefined
       else if (event.type === 'set') {
         const decodedEntry = await decode(event)
         typedEvent = decodedEntry && { ...event, key, value: decodedEntry.value }

@@ -44,7 +44,7 @@ export type StreamOpener = {
     readonly streamsResponse: true
     readonly signal: AbortSignal
   }): Promise<HttpResponse>
-  suspect(endpoint: string): void
+  reportBrokenStream(endpoint: string): void
 }
 
 export class StoreWatcher {
@@ -72,7 +72,7 @@ export class StoreWatcher {
     onBegin?: (refresh: RefreshWatch) => void,
   ): AsyncGenerator<WatchEvent, void, undefined> {
     const subscription = new Subscription(options)
-    onBegin?.(() => subscription.refresh())
+    onBegin?.(() => subscription.reopenStream())
     const events = this.#yieldEvents(subscription, options.signal)
     // Starts the generator, which opens the stream, and discards the dummy event that it yields first. That
     // step cannot fail. Once the generator has started, leaving the loop runs its `finally` block, which ends
@@ -95,10 +95,10 @@ export class StoreWatcher {
   ): AsyncGenerator<WatchEvent, void, undefined> {
     const endWatch = (): void => {
       this.#startingWatches.delete(subscription)
-      subscription.leave()
+      subscription.leaveStream()
     }
     if (signal?.aborted !== true) {
-      if (subscription.startsNow) this.#startingWatches.add(subscription)
+      if (subscription.startsAtCurrentRevision) this.#startingWatches.add(subscription)
       this.#openOwnStream(subscription)
     }
     // An abort ends the watch at once. The `finally` block below is not enough for that, because it runs only
@@ -109,7 +109,7 @@ export class StoreWatcher {
       for (;;) {
         // A watch is taken off a shared stream (parked) if the application reads too slowly. It gets a new
         // stream once the application has read all queued events.
-        if (subscription.isParked && subscription.isDrained) this.#openOwnStream(subscription)
+        if (subscription.isDetachedAsTooSlow && subscription.isQueueEmpty) this.#openOwnStream(subscription)
         const event = await subscription.next(signal)
         if ('revision' in event) this.#onRevision?.(event.revision)
         yield event
@@ -122,12 +122,12 @@ export class StoreWatcher {
 
   #openOwnStream(subscription: Subscription): void {
     const connection = new WatchConnection(this.#store, this.#opener, {
-      onStarted: (watch) => this.#startingWatches.delete(watch),
+      onWatchStarted: (watch) => this.#startingWatches.delete(watch),
       onCaughtUp: (caughtUpConnection) => this.#mergeStream(caughtUpConnection),
-      restartAlone: (watch) => this.#openOwnStream(watch),
+      restartOnOwnStream: (watch) => this.#openOwnStream(watch),
     })
     if (!hasIsolatedRequests) this.#connections.add(connection)
-    connection.adopt(subscription)
+    connection.addSubscription(subscription)
     void connection.run().finally(() => this.#connections.delete(connection))
   }
 
@@ -139,13 +139,14 @@ export class StoreWatcher {
     for (const otherConnection of this.#connections) {
       if (
         otherConnection === connection ||
-        !otherConnection.mayShare ||
-        !connection.mayShare ||
+        !otherConnection.mayMergeWithOtherStream ||
+        !connection.mayMergeWithOtherStream ||
         otherConnection.secretIdentity !== connection.secretIdentity ||
         combineFilters([...connection.filters, ...otherConnection.filters]) === undefined
       )
         continue
-      for (const subscription of connection.release()) otherConnection.adopt(subscription)
+      for (const subscription of connection.releaseAllSubscriptions())
+        otherConnection.addSubscription(subscription)
       return
     }
   }
@@ -168,9 +169,9 @@ type ConnectionDependencies = {
    * Called when a watch has finished starting, so that it need not track the client's writes any more. That
    * is when its stream is open, or when it has failed.
    */
-  readonly onStarted: (subscription: Subscription) => void
+  readonly onWatchStarted: (subscription: Subscription) => void
   readonly onCaughtUp: (connection: WatchConnection) => void
-  readonly restartAlone: (subscription: Subscription) => void
+  readonly restartOnOwnStream: (subscription: Subscription) => void
 }
 
 /** One stream and the watches that it serves. It is opened again whenever it breaks. */
@@ -207,16 +208,20 @@ class WatchConnection {
   }
 
   /** Whether this stream may be merged with another. */
-  get mayShare(): boolean {
+  get mayMergeWithOtherStream(): boolean {
     const subscriptions = [...this.#subscriptions]
-    return this.#isCaughtUp && subscriptions.length > 0 && subscriptions.every(({ mayShare }) => mayShare)
+    return (
+      this.#isCaughtUp &&
+      subscriptions.length > 0 &&
+      subscriptions.every(({ mayShareStream }) => mayShareStream)
+    )
   }
 
-  adopt(subscription: Subscription): void {
+  addSubscription(subscription: Subscription): void {
     this.#subscriptions.add(subscription)
     subscription.attachTo({
-      leave: () => this.#removeSubscription(subscription),
-      refresh: () => {
+      removeWatch: () => this.#removeSubscription(subscription),
+      reopenIfCaughtUp: () => {
         if (this.#isCaughtUp) this.#reopen()
       },
     })
@@ -228,7 +233,7 @@ class WatchConnection {
   }
 
   /** Removes and returns all watches, and ends the stream. */
-  release(): readonly Subscription[] {
+  releaseAllSubscriptions(): readonly Subscription[] {
     const releasedWatches = [...this.#subscriptions]
     this.#subscriptions.clear()
     this.#requestAborter.abort(reopenReason)
@@ -239,11 +244,11 @@ class WatchConnection {
   async run(): Promise<void> {
     while (this.#subscriptions.size > 0) {
       let response: HttpResponse | undefined
-      let freeSlot: (() => void) | undefined
+      let releaseStreamSlot: (() => void) | undefined
       try {
         response = await this.#openStream()
-        freeSlot = await takeStreamSlot(response.endpoint)
-        const endReason = await this.#readStream(response, { staysOpen: freeSlot !== undefined })
+        releaseStreamSlot = await takeStreamSlot(response.endpoint)
+        const endReason = await this.#readStream(response, { staysOpen: releaseStreamSlot !== undefined })
         if (endReason === 'polled') await sleep(pollIntervalMs, this.#requestAborter.signal)
         if (endReason !== 'broken') continue
       } catch (error) {
@@ -255,11 +260,11 @@ class WatchConnection {
           return
         }
       } finally {
-        freeSlot?.()
+        releaseStreamSlot?.()
       }
       // The stream has broken or fallen silent, so its endpoint moves to the end of the client's order. A
       // silent node has not failed any request, and would otherwise be asked first again.
-      if (response !== undefined) this.#opener.suspect(response.endpoint)
+      if (response !== undefined) this.#opener.reportBrokenStream(response.endpoint)
       if (!this.#requestAborter.signal.aborted) await this.#backOff()
     }
   }
@@ -268,7 +273,7 @@ class WatchConnection {
     this.#requestAborter = new AbortController()
     const filter = combineFilters(this.filters)
     if (filter === undefined) throw new Error('The watches of one stream have too many filters')
-    for (const subscription of this.#subscriptions) subscription.begin()
+    for (const subscription of this.#subscriptions) subscription.prepareForNewStream()
     const onlySubscription = this.#onlySubscription
     const positions = [...this.#subscriptions].map(({ position }) => position)
     const position = earliestOf(positions)
@@ -280,7 +285,7 @@ class WatchConnection {
       from: position === undefined ? undefined : formatPosition(position),
       values: 'true',
     })
-    const filters = filter.parameters.map(([name, value]) => queryString({ [name]: value }).slice(1))
+    const filters = filter.queryParameters.map(([name, value]) => queryString({ [name]: value }).slice(1))
     const path = `${storePath(this.#store)}/watch${[query, ...filters].join('&')}`
     const response = await this.#opener.send({
       method: 'GET',
@@ -295,7 +300,7 @@ class WatchConnection {
     let wasStoreRecreated = false
     for (const subscription of this.#subscriptions) {
       if (!subscription.recordOpenStream(storeId)) wasStoreRecreated = true
-      this.#deps.onStarted(subscription)
+      this.#deps.onWatchStarted(subscription)
     }
     // If the store was dropped and created again, the new store's changes do not follow on from the events
     // that the application has read. So the watches must start again, as when their events were compacted.
@@ -306,8 +311,8 @@ class WatchConnection {
     const revision = Number(response.headers.get(fieldNames.revision))
     // A watch that begins "now" has no position yet. The response's header has the revision after which the
     // stream begins, and that becomes the position from which the watch can resume.
-    if (onlySubscription?.startsNow === true && Number.isSafeInteger(revision)) {
-      const wouldMissWrite = await onlySubscription.beginAt(revision)
+    if (onlySubscription?.startsAtCurrentRevision === true && Number.isSafeInteger(revision)) {
+      const wouldMissWrite = await onlySubscription.chooseStartPosition(revision)
       if (wouldMissWrite) this.#reopen()
     }
     return response
@@ -329,7 +334,7 @@ class WatchConnection {
     // header and that behaviour were added in the same release.
     const reportsRevisionEnds = headers.get(fieldNames.storeId) !== null
     const timeSlice = new SnapshotTimeSlice()
-    for await (const event of eventsOf(stream, { idleTimeoutMs: idleTimeoutMs, signal })) {
+    for await (const event of eventsOf(stream, { idleTimeoutMs, signal })) {
       // Once the stream is aborted, its buffered events must not be delivered. The abort may be for a watch
       // that has just joined and needs earlier events, which it would then skip.
       signal.throwIfAborted()
@@ -338,10 +343,10 @@ class WatchConnection {
       if (endReason !== undefined) return endReason
       this.#deliver(event, reportsRevisionEnds)
       if (!staysOpen && event.event === 'progress') return 'polled'
-      if (event.id === undefined && timeSlice.isDue()) await timeSlice.yield()
+      if (event.id === undefined && timeSlice.shouldYield()) await timeSlice.yield()
       const onlySubscription = this.#onlySubscription
-      if (onlySubscription?.isFull === true) await onlySubscription.waitForCapacity(signal)
-      this.#parkSlowWatches()
+      if (onlySubscription?.isQueueFull === true) await onlySubscription.waitForCapacity(signal)
+      this.#detachSlowWatches()
     }
     return 'broken'
   }
@@ -375,7 +380,7 @@ class WatchConnection {
   }
 
   #deliver(event: ServerSentEvent, reportsRevisionEnds: boolean): void {
-    const { parsed: parsedEvent, position } = parseEvent(event)
+    const { parsedEvent, position } = parseEvent(event)
     if (parsedEvent === undefined) return
     for (const subscription of this.#subscriptions)
       subscription.deliver(parsedEvent, position, reportsRevisionEnds)
@@ -397,16 +402,16 @@ class WatchConnection {
     }
     // The shared stream began at the position of the watch that is furthest behind. The server may still have
     // the changes that the other watches need, so each watch tries its own stream.
-    for (const subscription of this.release()) this.#deps.restartAlone(subscription)
+    for (const subscription of this.releaseAllSubscriptions()) this.#deps.restartOnOwnStream(subscription)
   }
 
   /** Takes slow watches off the stream, so that they do not delay the others. */
-  #parkSlowWatches(): void {
+  #detachSlowWatches(): void {
     if (this.#subscriptions.size < 2) return
     for (const subscription of this.#subscriptions) {
-      if (!subscription.isFull) continue
+      if (!subscription.isQueueFull) continue
       this.#subscriptions.delete(subscription)
-      subscription.park()
+      subscription.detachAsTooSlow()
     }
   }
 
@@ -416,16 +421,16 @@ class WatchConnection {
    */
   #splitIntoOwnStreams(refusal: unknown): void {
     const isAccessDenied = refusal instanceof TrivetError && refusal.code === 'access-denied'
-    for (const subscription of this.release()) {
-      if (!isAccessDenied) subscription.mayShare = false
-      this.#deps.restartAlone(subscription)
+    for (const subscription of this.releaseAllSubscriptions()) {
+      if (!isAccessDenied) subscription.mayShareStream = false
+      this.#deps.restartOnOwnStream(subscription)
     }
   }
 
   #failAllWatches(error: unknown): void {
     for (const subscription of this.#subscriptions) {
       subscription.fail(error)
-      this.#deps.onStarted(subscription)
+      this.#deps.onWatchStarted(subscription)
     }
     this.#subscriptions.clear()
   }
@@ -461,12 +466,12 @@ class WatchConnection {
   #isAheadOfCluster(error: unknown): boolean {
     const isPositionRefused =
       error instanceof TrivetError && error.code === 'invalid-request' && error.field === 'from'
-    return isPositionRefused && [...this.#subscriptions].every(({ isEstablished }) => isEstablished)
+    return isPositionRefused && [...this.#subscriptions].every(({ hasOpenedStream }) => hasOpenedStream)
   }
 
   #shouldResume(error: unknown): boolean {
     // Resumes only watches whose stream has been open before. A new watch fails with its first error.
-    if (![...this.#subscriptions].every(({ isEstablished }) => isEstablished)) return false
+    if (![...this.#subscriptions].every(({ hasOpenedStream }) => hasOpenedStream)) return false
     // A node's refusal is a `TrivetError`, which says whether it is temporary. Any other error is a broken
     // connection, which is retried, or a programming error, which is not.
     return error instanceof TrivetError ? error.retryable : !isProgrammingError(error)
@@ -482,12 +487,12 @@ class WatchConnection {
 }
 
 function parseEvent(event: ServerSentEvent): {
-  readonly parsed: StreamEvent | undefined
+  readonly parsedEvent: StreamEvent | undefined
   readonly position: WatchPosition | undefined
 } {
   try {
     return {
-      parsed: readWatchEvent(event),
+      parsedEvent: readWatchEvent(event),
       position: event.id === undefined ? undefined : parsePosition(event.id),
     }
   } catch (cause) {

@@ -21,7 +21,7 @@ export const restProtocol: Protocol = {
   async serve(options) {
     // Omit the metrics of the Node.js process, because collecting them starts observers that would outlive
     // the test cluster.
-    const gatherMetrics = async () => ({ servers: [await api.counters()], processMetricsText: '' })
+    const gatherMetrics = async () => ({ countersOfServers: [await api.counters()], processMetricsText: '' })
     const api: Api = await createApi({ ...options, gatherMetrics })
     return api
   },

@@ -23,7 +23,11 @@ async function request(next: ChunkSource['next']) {
   const node = await FakeNode.start(bootstrapRecord)
   const service = createService({ node, limits: { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes } })
   const logger = listeningLogger()
-  const stats = { connections: 0, certificateExpiry: undefined, queues: service.budget.queueLevels }
+  const stats = {
+    connectionCount: 0,
+    certificateExpiryEpochSeconds: undefined,
+    queues: service.budget.queueLevels,
+  }
   const metrics = new Metrics(service, () => stats)
   const log = new RequestLog({ logger, trustProxy: false })
   const responses = new ResponseContext({ status: service.status, log, origins: [], metrics })

@@ -170,11 +170,11 @@ test('the fast path sends a large batch response with chunked encoding, and keep
 })
 
 /** Short timeouts for requests that stay incomplete, which Node finds only by a periodic check. */
-const times = { headers: 1000, request: 1000 }
+const clientTimeouts = { headersMs: 1000, requestBodyMs: 1000 }
 
 test('a server with the HTTP fast path answers unusual requests exactly as plain node:http does', async () => {
-  const fastServer = await startApiFixture({ times })
-  const nodeHttpServer = await startApiFixture({ times })
+  const fastServer = await startApiFixture({ clientTimeouts })
+  const nodeHttpServer = await startApiFixture({ clientTimeouts })
   const key = simpleHeaders.replace('Host: x\r\n', '')
   const requests = [
     get('/v1/me'),
@@ -218,8 +218,8 @@ test('a server with the HTTP fast path answers unusual requests exactly as plain
 })
 
 test('a request with one corrupted byte gets the same response from the fast path as from node:http', async () => {
-  const fastServer = await startApiFixture({ times })
-  const nodeHttpServer = await startApiFixture({ times })
+  const fastServer = await startApiFixture({ clientTimeouts })
+  const nodeHttpServer = await startApiFixture({ clientTimeouts })
   const random = seeded(13)
   const any = (bound: number): number => Math.floor(random() * bound)
   const changed = (request: string): string => {
@@ -315,7 +315,7 @@ test('the body of a refused request is not parsed as a request', async () => {
 })
 
 test('a closing server finishes a pending fast path request on a connection that node:http has served before', async () => {
-  const { raw, node, api } = await startApiFixture({ closeTimeout: 10_000 })
+  const { raw, node, api } = await startApiFixture({ closeTimeoutMs: 10_000 })
   const client = await raw()
   client.say(get('/livez'))
   await client.until(({ answers }) => answers.length === 1)
@@ -394,10 +394,10 @@ test('a large value reaches a client that reads slowly', async () => {
 })
 
 test('a new connection that sends nothing gets 408, and an idle keep-alive connection is closed', async () => {
-  const silent = await (await startApiFixture({ times: { headers: 100 } })).raw()
+  const silent = await (await startApiFixture({ clientTimeouts: { headersMs: 100 } })).raw()
   await silent.until(({ socket }) => socket.readableEnded)
   expect(silent.heard).toMatch(/^HTTP\/1\.1 408 /)
-  const idle = await (await startApiFixture({ times: { idle: 20 } })).raw()
+  const idle = await (await startApiFixture({ clientTimeouts: { idleBetweenRequestsMs: 20 } })).raw()
   idle.say(get(path))
   await idle.until(({ socket }) => socket.readableEnded)
   expect(idle.answers.map(({ status }) => status)).toEqual([404])

@@ -93,7 +93,9 @@ test('a streamed listing ends with an error line when its token is revoked', asy
 })
 
 test("a streamed listing ends with an error line if there is no leader to confirm its token's grants", async () => {
-  const fixture = await startApiFixture({ keyStreams: { grants: 0, drain: 5000 } })
+  const fixture = await startApiFixture({
+    keyStreamTimeLimits: { grantCheckIntervalMs: 0, shutdownGraceMs: 5000 },
+  })
   await fill(fixture)
   const client = await stalledReader(fixture)
   fixture.node.faults = { noLeader: true }
@@ -101,7 +103,9 @@ test("a streamed listing ends with an error line if there is no leader to confir
 })
 
 test('a streamed listing ends after a grace period when the node stops', async () => {
-  const fixture = await startApiFixture({ keyStreams: { grants: 5000, drain: 0 } })
+  const fixture = await startApiFixture({
+    keyStreamTimeLimits: { grantCheckIntervalMs: 5000, shutdownGraceMs: 0 },
+  })
   await fill(fixture)
   const client = await stalledReader(fixture)
   fixture.api.drain()
@@ -114,7 +118,9 @@ test('a streamed listing ends after a grace period when the node stops', async (
 })
 
 test('a streamed listing that fails midway reports the error in its last line, and logs the cause', async () => {
-  const fixture = await startApiFixture({ keyStreams: { grants: 0, drain: 5000 } })
+  const fixture = await startApiFixture({
+    keyStreamTimeLimits: { grantCheckIntervalMs: 0, shutdownGraceMs: 5000 },
+  })
   await fill(fixture)
   const client = await stalledReader(fixture)
   fixture.node.state.bug = new Error('nobody foresaw it')

@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import type { ListenerTimes } from '../../../src/api/http/listener.ts'
+import type { ClientTimeouts } from '../../../src/api/http/listener.ts'
 import { Budget } from '../../../src/budget/budget.ts'
 import { createService } from '../../../src/service/service.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -24,10 +24,10 @@ function head(method: string, target: string, lines = ''): string {
  */
 function serverWithTimeouts(
   { node }: ApiFixture,
-  times: Partial<ListenerTimes>,
+  clientTimeouts: Partial<ClientTimeouts>,
 ): Promise<Pick<ApiFixture, 'api' | 'raw'>> {
   const limits = { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes }
-  return startApiFixture({ service: createService({ node, limits }), times })
+  return startApiFixture({ service: createService({ node, limits }), clientTimeouts })
 }
 
 function expectRefusal(client: RawClient, status: number, code: string): void {
@@ -132,7 +132,7 @@ test.each([
 ])(
   'a client that stops sending before its request is complete gets 408: it has sent %s',
   async (_case, bytes) => {
-    const { raw, node } = await startApiFixture({ times: { headers: 150, request: 150 } })
+    const { raw, node } = await startApiFixture({ clientTimeouts: { headersMs: 150, requestBodyMs: 150 } })
     const client = await raw()
     if (bytes !== '') client.say(bytes)
     await client.until(({ answers }) => answers.length === 1)
@@ -149,7 +149,9 @@ test.each([
 ])(
   'a write has no effect if its remaining bytes arrive after the server has sent 408: %s (rule 17)',
   async (_case, cut) => {
-    const { raw, node, as } = await startApiFixture({ times: { headers: 150, request: 150 } })
+    const { raw, node, as } = await startApiFixture({
+      clientTimeouts: { headersMs: 150, requestBodyMs: 150 },
+    })
     const request = `${head('PUT', path, 'Content-Length: 4\r\n')}late`
     const client = await raw()
     client.socket.allowHalfOpen = true
@@ -168,7 +170,7 @@ test('the upload of a backup may outlast the request timeout, as long as data ke
   const source = await startApiFixture()
   for (let n = 0; n < 20; n++) await source.as('PUT', `/v1/stores/default/keys/k${n}`, { body: 'x' })
   const { body } = await source.as('GET', '/v1/backup')
-  const { raw, as } = await startApiFixture({ times: { request: 200 } })
+  const { raw, as } = await startApiFixture({ clientTimeouts: { requestBodyMs: 200 } })
   const client = await raw()
   client.say(head('POST', '/v1/restore', `Content-Length: ${body.length}\r\n`))
   for (let at = 0; at < 30; at++) {
@@ -189,7 +191,7 @@ test('the server disconnects a client whose upload of a backup stalls, and resto
   await source.as('PUT', path, { body: 'x' })
   const { body } = await source.as('GET', '/v1/backup')
   const target = await startApiFixture()
-  const { raw } = await serverWithTimeouts(target, { request: 100, stall: 300 })
+  const { raw } = await serverWithTimeouts(target, { requestBodyMs: 100, stalledRequestMs: 300 })
   const client = await raw()
   client.say(head('POST', '/v1/restore', `Content-Length: ${body.length}\r\n`))
   client.say(body.subarray(0, -1))
@@ -346,13 +348,13 @@ test('an If-None-Match after thousands of other headers is still honoured', asyn
 test('a client that does not read its responses is disconnected', async () => {
   const fixture = await startApiFixture()
   await fixture.as('PUT', path, { body: new Uint8Array(4 * 1024 * 1024) })
-  const { raw, api } = await serverWithTimeouts(fixture, { stall: 200 })
+  const { raw, api } = await serverWithTimeouts(fixture, { stalledRequestMs: 200 })
   const before = fixture.node.barriers
   const client = await raw()
   client.socket.pause()
   client.say(head('GET', path).repeat(8))
   await eventually(() => expect(fixture.node.barriers).toBeGreaterThan(before), fastPolling)
-  await eventually(() => expect(api.connections).toBe(0), fastPolling)
+  await eventually(() => expect(api.connectionCount).toBe(0), fastPolling)
 })
 
 test.each(['*', 'http://x', 'http://x?y', '/%', '//', '/v1/me#x', 'nonsense'])(
@@ -394,7 +396,7 @@ test('the server buffers only one response for a client that keeps sending reque
   client.socket.pause()
   const asked = `GET /v1/stores/default/keys/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`
   const before = node.barriers
-  for (let times = 0; times < 20; times++) client.say(asked.repeat(50))
+  for (let clientTimeouts = 0; clientTimeouts < 20; clientTimeouts++) client.say(asked.repeat(50))
   await eventually(() => expect(node.barriers).toBe(before + 1), fastPolling)
   expect((await as('GET', '/v1/stores/default/keys/large')).body.length).toBe(size)
   expect(node.barriers).toBe(before + 2)

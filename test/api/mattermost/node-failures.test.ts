@@ -113,7 +113,7 @@ it('when a client disconnects while its read waits, the server drops the connect
   raw.say(`GET ${path} HTTP/1.1\r\nHost: x\r\nAuthorization: token ${secret}\r\n\r\n`)
   await eventually(() => expect(fixture.node.barriers).toBe(1), fastPolling)
   raw.close()
-  await eventually(() => expect(fixture.api.connections).toBe(0), fastPolling)
+  await eventually(() => expect(fixture.api.connectionCount).toBe(0), fastPolling)
   resolve()
   await eventually(
     () => expect(logger.lines.some(({ message }) => message === 'the client disconnected')).toBe(true),

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { NodeBackend } from '../../../src/embedded/node-backend.ts'
 import type { LocalNode } from '../../../src/node/node-api.ts'
 import { type Client, connect, type Store } from '../../../src/sdk/index.ts'
-import { Scope } from '../../../src/sdk/scope.ts'
+import { LifecycleScope } from '../../../src/sdk/scope.ts'
 import { StoreHandle } from '../../../src/sdk/store.ts'
 import { createService } from '../../../src/service/service.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -66,7 +66,7 @@ const openers: Record<string, (as: Name, store?: string) => Store> = {
     new StoreHandle(
       store,
       new NodeBackend(createService({ node, limits }), { tokenName: as, callTimeoutMs: 30_000 }),
-      new Scope(),
+      new LifecycleScope(),
       0,
     ),
 }

@@ -25,7 +25,7 @@ test('a draining server ends both open and new watches with the event "closing"'
 })
 
 test('a closing server does not wait for its watches to end by themselves', async () => {
-  const { api } = await startApiFixture({ closeTimeout: 60_000 })
+  const { api } = await startApiFixture({ closeTimeoutMs: 60_000 })
   await using stream = await EventStream.open(api.address.url, watch)
   await stream.caughtUp()
   await api.close()

@@ -532,7 +532,7 @@ test('refused requests leak no memory', async () => {
     )
   await round()
   const before = await retainedBytes()
-  for (let times = 0; times < 5; times++) await round()
+  for (let clientTimeouts = 0; clientTimeouts < 5; clientTimeouts++) await round()
   // The bodies alone total 30 MB, so keeping them would exceed this bound.
   expect((await retainedBytes()) - before).toBeLessThan(20_000_000)
 })

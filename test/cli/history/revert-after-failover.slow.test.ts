@@ -74,7 +74,7 @@ beforeAll(async () => {
     () => cluster.node(leader).notReadyReasons().length === 0 || undefined,
     60,
   )
-  replacement = await serveRest(cluster.node(leader), { limits, threads: 1, closeTimeout: 200 })
+  replacement = await serveRest(cluster.node(leader), { limits, threads: 1, closeTimeoutMs: 200 })
 }, 180_000)
 
 afterAll(async () => {

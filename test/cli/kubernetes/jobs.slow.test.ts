@@ -95,7 +95,7 @@ describe("the Kubernetes setup job, which installs the backup token's secret", (
   async function setUp() {
     const cluster = await start(3, { nodes: 1, api: { threads: 0 } })
     const access = { endpoints: [cluster.next()], token: admin, timeout: '20s' }
-    const client = connectRemote(access, { fewWrites: false })
+    const client = connectRemote(access, { usesIdempotencyKeysInsteadOfSession: false })
     onTestFinished(async () => {
       await client.close()
       await cluster[Symbol.asyncDispose]()

@@ -17,12 +17,12 @@ it('a mirror retries its initial load after a timeout only if its own process wa
     vi.advanceTimersToNextTimer()
   }
   const load = new FirstLoadMonitor(
-    { subject: '', wait: undefined, timeoutMs: 5000 },
+    { mirrorDescription: '', wait: undefined, callTimeoutMs: 5000 },
     new ErrorReporter('', undefined),
   )
   const timeout = new TrivetError('deadline-exceeded', 'no response')
   runTimerAt(5000)
-  expect(load.continuesAfter(timeout)).toBe(true)
+  expect(load.shouldRetryAfter(timeout)).toBe(true)
   runTimerAt(5250)
-  expect(load.continuesAfter(timeout)).toBe(false)
+  expect(load.shouldRetryAfter(timeout)).toBe(false)
 })

@@ -8,8 +8,8 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import {
   cancellationOf,
   createFetchExchange,
-  type Exchange,
   type ExchangeRequest,
+  type HttpExchangeFunction,
 } from '../../../src/sdk/transport/exchange.ts'
 import { defaultExchange } from '../../../src/sdk/transport/global-exchange.ts'
 
@@ -48,7 +48,7 @@ function request(over: Partial<ExchangeRequest> = {}): ExchangeRequest {
   }
 }
 
-const exchanges: Readonly<Record<string, Exchange>> = {
+const exchanges: Readonly<Record<string, HttpExchangeFunction>> = {
   'by fetch': createFetchExchange((url, init) => fetch(url, init)),
   'by the dispatcher of Node': defaultExchange,
 }

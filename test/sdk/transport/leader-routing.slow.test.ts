@@ -45,11 +45,11 @@ async function client(threeNodes: ThreeNodes) {
   const requester = new Requester({
     endpoints,
     token: 'secret',
-    timeoutMs: 30_000,
+    callTimeoutMs: 30_000,
     fetch: threeNodes.fetch,
     random: () => 0,
     discover: false,
-    fewWrites: true,
+    usesIdempotencyKeysInsteadOfSession: true,
   })
   const connected = new RemoteClient(requester)
   const store = await connected.open('default')

@@ -10,7 +10,7 @@ class Reader {
   read(count: number, ms: { readonly leader: number; readonly usual: number }): number {
     let atLeader = 0
     for (let n = 0; n < count; n++) {
-      const isLeader = this.trial.usesLeader(this.now)
+      const isLeader = this.trial.shouldReadFromLeader(this.now)
       const took = isLeader ? ms.leader : ms.usual
       this.now += took
       this.trial.recordLatency(took, { isLeader, now: this.now })
@@ -65,7 +65,7 @@ describe('a client that measures whether reading from the leader is faster', () 
   it('stops reading from a leader that does not respond', () => {
     const reader = new Reader()
     reader.read(1000, faster)
-    reader.trial.failed(reader.now)
+    reader.trial.recordLeaderFailure(reader.now)
     expect(reader.read(400, faster)).toBe(0)
   })
 

@@ -69,7 +69,9 @@ it('picks at random among equally near nodes, and leaves out those that are not 
       now: () => 0,
       random: () => draws.shift() ?? 0,
     })
-    await eventually(() => expect(nearest.ordered(addresses, 0)).toEqual(expected), { pauseMs: 1 })
+    await eventually(() => expect(nearest.addressesNearestFirst(addresses, 0)).toEqual(expected), {
+      pauseMs: 1,
+    })
   }
 })
 
@@ -80,5 +82,5 @@ it('tries a discovered read replica only after all other endpoints have failed',
     async () => true,
   )
   endpoints.setMembers([{ http: 'http://n1' }, { http: 'http://n2' }, { http: 'http://r1', readOnly: true }])
-  expect(endpoints.ordered(0, 'key-read')).toEqual(['http://n2', 'http://n1', 'http://r1'])
+  expect(endpoints.endpointsBestFirst(0, 'key-read')).toEqual(['http://n2', 'http://n1', 'http://r1'])
 })

@@ -12,9 +12,9 @@ function setUp() {
   const respond = (to: string, revision: number, index?: number) => {
     const headers = new Headers({ 'Trivet-Revision': String(revision) })
     if (index !== undefined) headers.set('Trivet-Index', String(index))
-    session.record(session.prepare(to), { status: 200, headers })
+    session.recordResponse(session.prepareRequest(to), { status: 200, headers })
   }
-  return { clock, respond, sent: () => session.prepare(path).path }
+  return { clock, respond, sent: () => session.prepareRequest(path).path }
 }
 
 describe('a client that allows stale reads with maxStale', () => {

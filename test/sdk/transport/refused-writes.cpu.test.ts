@@ -23,7 +23,7 @@ it.each([20, 200, 450])(
         connect({ endpoints, token }),
         connect({ endpoints: endpoints.slice(0, 1), token }),
         // The client of the command line.
-        connectRemote({ endpoints, token }, { fewWrites: true }),
+        connectRemote({ endpoints, token }, { usesIdempotencyKeysInsteadOfSession: true }),
       ]
       for (const client of clients) await client.store('default').set('a', '1')
       await cluster.kill('n2')

@@ -37,11 +37,11 @@ it('opens one session, however many writes begin at once', async () => {
 it("a write's session header acknowledges the highest sequence number up to which all writes have finished", async () => {
   const { session } = sessions()
   const [first, second, third] = await take(session, 3)
-  second?.end()
+  second?.markWriteEnded()
   expect(third?.header()[1]).toBe('s1; seq=3; acked=0')
-  first?.end()
+  first?.markWriteEnded()
   expect(third?.header()[1]).toBe('s1; seq=3; acked=2')
-  third?.end()
+  third?.markWriteEnded()
   expect((await session.take(deadlineIn())).header()[1]).toBe('s1; seq=4; acked=3')
 })
 
@@ -54,14 +54,14 @@ it('allows 1,024 writes in flight, and starts further writes in order as earlier
     order.push(n)
     return writeId
   })
-  open[1]?.end()
-  open[2]?.end()
+  open[1]?.markWriteEnded()
+  open[2]?.markWriteEnded()
   // The lowest number is still open, so the window has not moved.
   await expect(session.take(deadlineIn(20))).rejects.toMatchObject({
     code: 'deadline-exceeded',
     outcome: 'none',
   })
-  open[0]?.end()
+  open[0]?.markWriteEnded()
   const last = await Promise.all(waiting)
   expect(order).toEqual([1, 2, 3])
   expect(last.map((writeId) => writeId.header()[1])).toEqual(
@@ -72,9 +72,9 @@ it('allows 1,024 writes in flight, and starts further writes in order as earlier
 it('finishing a write twice does not mark the write 1,024 sequence numbers later as finished', async () => {
   const { session } = sessions()
   const earlier = await take(session, 1024)
-  for (const write of earlier) write.end()
+  for (const write of earlier) write.markWriteEnded()
   const later = await session.take(deadlineIn())
-  earlier[0]?.end()
+  earlier[0]?.markWriteEnded()
   expect(later.header()[1]).toBe('s1; seq=1025; acked=1024')
 })
 
@@ -86,17 +86,17 @@ it('a write that is aborted while it waits for a sequence number does not use up
   const next = session.take(deadlineIn())
   aborter.abort('enough')
   await expect(aborted).rejects.toBe('enough')
-  lowest?.end()
+  lowest?.markWriteEnded()
   expect((await next).header()[1]).toBe('s1; seq=1025; acked=1')
 })
 
 it('opens exactly one new session when the old session has expired', async () => {
   const { session, opened } = sessions()
   const [first, second] = await take(session, 2)
-  first?.expired()
-  second?.expired()
+  first?.markSessionExpired()
+  second?.markSessionExpired()
   const writeId = await session.take(deadlineIn())
-  first?.expired()
+  first?.markSessionExpired()
   expect(writeId.header()[1]).toBe('s2; seq=1; acked=0')
   expect((await session.take(deadlineIn())).header()[1]).toBe('s2; seq=2; acked=0')
   expect(opened()).toBe(2)

@@ -52,7 +52,7 @@ function fakeServer(revision: number): { readonly streams: ServerStream[]; reado
       const headers = new Headers({ 'Trivet-Revision': String(revision) })
       return { status: 200, headers, body: new Uint8Array(0), endpoint: 'http://n1', stream: stream.body }
     },
-    suspect: () => {},
+    reportBrokenStream: () => {},
   }
   return { streams, watcher: new StoreWatcher('default', opener) }
 }

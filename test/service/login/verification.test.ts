@@ -72,7 +72,7 @@ async function serve(...logins: readonly LoginRule[]) {
     clock,
   })
   const logger = listeningLogger()
-  const api = await createApi({ service, logger, closeTimeout: 200 })
+  const api = await createApi({ service, logger, closeTimeoutMs: 200 })
   await api.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(() => api.close())
   const send = (method: string, path: string, token: string, timeout = '30s') =>

@@ -93,7 +93,12 @@ it('the HTTP fast path accepts a request only if node:http parses the same reque
     if (head === undefined || head.requestBytes > bytes.length || !head.url.startsWith('/v1/stores/'))
       continue
     const { method, url, headers, bodyOffset, requestBytes: size } = head
-    const ours = { method, url, headers: headers.fields, body: bytes.toString('latin1', bodyOffset, size) }
+    const ours = {
+      method,
+      url,
+      headers: headers.parsedHeaders,
+      body: bytes.toString('latin1', bodyOffset, size),
+    }
     expect([ours], `seed ${seed}`).toEqual(await readByNode(bytes.subarray(0, size)))
     compared += 1
   }

@@ -4,7 +4,7 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { type KeyAction, skipDescriptions, skipReasons } from '../../../protocol/undo.ts'
-import { noCounts, writtenKeyCountOf } from '../../../sdk/undo/counts.ts'
+import { writtenKeyCountOf, zeroUndoCounts } from '../../../sdk/undo/counts.ts'
 import type { UndoCounts, UndoOptions } from '../../../sdk/undo/types.ts'
 import { Failure } from '../../failure.tsx'
 import { errorMessage, formatCount } from '../../format.ts'
@@ -54,7 +54,7 @@ export function UndoDialog<Result extends UndoCounts>({
   const submit = async (): Promise<void> => {
     const isDryRun = plan === undefined
     const onProgress = createProgressHandler(isDryRun, setReport)
-    onProgress([], noCounts)
+    onProgress([], zeroUndoCounts)
     setState('busy')
     setFailure(undefined)
     try {
