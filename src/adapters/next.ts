@@ -226,8 +226,8 @@ function prerenderedFreshness(
   const tagNames = tagsOf(value)
   if (tagInvalidations.freshnessOf(tagNames, lastModified) === 'expired') return 'expired'
   const hasDataTags = tagNames.some((name) => !name.startsWith(pathTagPrefix))
-  // Revalidations are remembered only for `ttl`. A prerendered page that is older than that may have had a
-  // revalidation that is forgotten, so the page cannot count as fresh.
+  // Revalidations are remembered only for `entryTtlMs`. A prerendered page that is older than that may have
+  // had a revalidation that is forgotten, so the page cannot count as fresh.
   if (lastModified + entryTtlMs < Date.now()) return hasDataTags ? 'expired' : 'stale'
   if (hasDataTags && !tagInvalidations.wasLoaded) return 'stale'
   // Any revalidation of its tags makes a prerendered page stale, even a revalidation before `lastModified`.

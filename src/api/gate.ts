@@ -26,8 +26,8 @@ import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
 /**
- * The grant that a token needs in the store of the request's path. `scope` says what the grant must cover:
- * the key in the path, all keys with the query's `prefix`, or any part of the store.
+ * The grant that a token needs in the store of the request's path. `mustCover` says what the grant must
+ * cover: the key in the path, all keys with the query's `prefix`, or any part of the store.
  */
 type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly mustCover: 'key' | 'range' | 'store' }
 

@@ -107,7 +107,7 @@ type Route<Params, Query, Body, Result> = Pick<
   ) => Promise<Serializable<NoInfer<Result>> | Buffer | undefined>
 }
 
-/** The `bodyLimit` of the routes that work on keys and sessions, in bytes. */
+/** The `maxBodyBytes` of the routes that work on keys and sessions, in bytes. */
 export const maxDataRouteBodyBytes = 1024 * 1024
 
 export type AddRoute = (app: FastifyInstance, context: RouteContext) => void

@@ -17,7 +17,7 @@ export type RetryOptions = CallOptions & {
   readonly timeout?: Duration | undefined
 }
 
-/** The outcome of one attempt. After a conflict, `key` identifies the contended key (see `keyId`). */
+/** The outcome of one attempt. After a conflict, `contendedKeyId` is the `keyId` of the contended key. */
 export type AttemptOutcome<Result> =
   | { readonly type: 'done'; readonly result: Result }
   | { readonly type: 'conflict'; readonly contendedKeyId: string }

@@ -101,7 +101,8 @@ export class TagInvalidations {
   }
 
   /**
-   * Returns the freshness of an entry that has these tags, and whose computation began at the time `since`.
+   * Returns the freshness of an entry that has these tags, and whose computation began at
+   * `computationStartedAt`.
    */
   freshnessOf(tags: readonly string[], computationStartedAt: number): Freshness {
     if (computationStartedAt < this.expirationTimeOf(tags)) return 'expired'

@@ -8,7 +8,7 @@ import { type FastRequest, type HeaderLines, readHead, toFastRequest } from './f
 import { formatResponseHead } from './head-text.ts'
 
 export type FastConnectionDependencies = {
-  /** The timeouts of a connection, in milliseconds (see `ListenerTimes`). */
+  /** The timeouts of a connection, in milliseconds (see `ClientTimeouts`). */
   readonly clientTimeouts: {
     readonly headersMs: number
     readonly authenticationMs: number
@@ -155,11 +155,11 @@ export class FastConnection {
     // If `node:http` is still responding to an earlier request, this request goes to `node:http` too, because
     // HTTP requires responses in the order of their requests.
     if (this.#feedNodeHttpParser !== undefined && isNodeHttpResponding(socket)) return false
-    // A socket has one inactivity timeout: `times.idle` between requests, and `times.stall` during a
-    // response. Changing the timeout for every request is slow. So the idle timeout usually stays set, and
-    // `#onTimeout` extends it if it fires during a response. That trick fails if the stall timeout is the
-    // shorter one, or if `node:http` now handles the socket's timeouts. In these cases the stall timeout is
-    // set here.
+    // A socket has one inactivity timeout: `idleBetweenRequestsMs` between requests, and `stalledRequestMs`
+    // during a response. Changing the timeout for every request is slow. So the idle timeout usually stays
+    // set, and `#onTimeout` extends it if it fires during a response. That trick fails if the stall timeout
+    // is the shorter one, or if `node:http` now handles the socket's timeouts. In these cases the stall
+    // timeout is set here.
     if (clientTimeouts.stalledRequestMs < this.#inactivityTimeoutMs || this.#feedNodeHttpParser !== undefined)
       this.#setInactivityTimeout(clientTimeouts.stalledRequestMs)
     this.#response = new FastResponse(socket, clientTimeouts.idleBetweenRequestsMs, this.#onResponded)

@@ -37,8 +37,8 @@ export async function readOperationBody(
 ): Promise<OperationBody> {
   const format = bodyFormatOf(response.message.headers['content-type'])
   const maxBodyBytes = Math.max(minLimitBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
-  // `weight` is the memory to reserve per byte of the body. A JSON body needs twice its size, because its
-  // decoded values are copies. Decoded MessagePack values share the body's memory.
+  // `memoryPerBodyByte` is the memory to reserve per byte of the body. A JSON body needs twice its size,
+  // because its decoded values are copies. Decoded MessagePack values share the body's memory.
   const limit = {
     errorCode: 'request-too-large',
     maxBytes: maxBodyBytes,
@@ -60,7 +60,7 @@ type ResultsResponse = {
   readonly headers?: readonly string[]
 }
 
-/** Responds with `fields` and the list `results`, in the format of the request. */
+/** Responds with `topLevelFields` and the list `results`, in the format of the request. */
 export async function sendResults(
   response: DirectResponse,
   format: BodyFormat,

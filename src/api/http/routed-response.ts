@@ -61,7 +61,7 @@ function responseHeaders(reply: FastifyReply): string[] {
 
 /**
  * Creates the `DirectResponse` for a request. Once the `onRequest` hook has run, callers must use
- * `request.direct` instead.
+ * `request.directResponse` instead.
  */
 export function createDirectResponse(
   { request, raw: response }: FastifyReply,

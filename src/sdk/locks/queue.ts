@@ -281,8 +281,9 @@ export class LockQueue {
   }
 
   /**
-   * Whether the key belongs to a linked ticket, whose id begins with `-`. `listPlain` lists the keys from `.`
-   * on. So every key that sorts before `.` counts as linked here, and each ticket is either plain or linked.
+   * Whether the key belongs to a linked ticket, whose id begins with `-`. `listUnlinkedTickets` lists the
+   * keys from `.` on. So every key that sorts before `.` counts as linked here, and each ticket is either
+   * plain or linked.
    */
   #isLinked(key: string): boolean {
     return key.charAt(this.#prefix.length) < '.'

@@ -17,7 +17,7 @@ export type WaiterOptions = {
 
 /**
  * Makes the callers of one client join a lock's queue in the order of their calls. A caller joins after
- * `previous` has resolved, and then calls `done` to let the next caller join.
+ * `earlierCallersJoined` has resolved, and then calls `onJoined` to let the next caller join.
  */
 export type JoinOrder = {
   readonly earlierCallersJoined: Promise<unknown> | undefined

@@ -11,7 +11,7 @@
  */
 export type Instant = { readonly monotonic: number; readonly wall: number }
 
-/** A linearizable read that began at `time` has returned `revision`. */
+/** A linearizable read that began at `readStartedAt` has returned `revision`. */
 type FreshnessConfirmation = { readonly readStartedAt: Instant; readonly revision: number }
 
 const maxPendingConfirmations = 8

@@ -46,8 +46,8 @@ const backoffMs = { min: 250, max: 4000, tooLarge: 30_000 } as const
 const watchReopenDelaysMs = [100, 200, 400, 800]
 
 /**
- * The store to mirror. The mirror closes when `owner` closes, which happens when the user closes the store or
- * its client.
+ * The store to mirror. The mirror closes when `ownerScope` closes, which happens when the user closes the
+ * store or its client.
  */
 type MirroredStore = {
   readonly backend: Backend
@@ -56,8 +56,8 @@ type MirroredStore = {
 }
 
 /**
- * `decode` converts an entry to a value. `hides` gets the full key, and returns true for keys that the mirror
- * leaves out.
+ * `decode` converts an entry to a value. `hidesKey` gets the full key, and returns true for keys that the
+ * mirror leaves out.
  */
 export type MirrorView<Value> = {
   readonly decode: DecodeEntry<Value>

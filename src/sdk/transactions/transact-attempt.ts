@@ -51,8 +51,8 @@ export async function prefetchAtOneRevision(
 type WriteOperation = SetOperation | DeleteOperation | IncrementOperation
 
 /**
- * A write that waits for the commit. For a set on a typed store, `text` is the JSON to store. `text` is a
- * promise, because a schema may be async.
+ * A write that waits for the commit. For a set on a typed store, `encodedJson` is the JSON to store.
+ * `encodedJson` is a promise, because a schema may be async.
  */
 type PendingWrite = { readonly write: WriteOperation; readonly encodedJson?: Promise<string> | undefined }
 

@@ -1,5 +1,5 @@
 // Divides the timeout of a call among its attempts. Decides when the client gives an attempt up, and when the
-// attempt counts as late. A late attempt stays open while the client begins another one.
+// attempt counts as overdue. An overdue attempt stays open while the client begins another one.
 
 import type { ApiRequest, AttemptPlan, Call } from './call.ts'
 import type { Endpoints } from './endpoints.ts'
@@ -28,7 +28,7 @@ export type AttemptTimingInputs = {
   readonly roundTrips: RoundTripEstimator
 }
 
-/** Computes the timeouts of an attempt that begins at `start`. */
+/** Computes the timeouts of an attempt that begins at `startedAt`. */
 export function planAttempt(
   timing: AttemptTimingInputs,
   call: Call,
@@ -84,8 +84,8 @@ export function refusalDeadline(
 }
 
 /**
- * Decides how much of the call's remaining time one attempt gets. If `overdueAfterMs` is set, another attempt may
- * begin after that time, and this attempt stays open until the call ends.
+ * Decides how much of the call's remaining time one attempt gets. If `overdueAfterMs` is set, another attempt
+ * may begin after that time, and this attempt stays open until the call ends.
  */
 function allotAttemptTime(
   timing: AttemptTimingInputs,

@@ -58,7 +58,7 @@ export type Call = {
   /** Undefined if the application has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
-  /** The call's place in the client's order of writes. Undefined if the request has no `claims`. */
+  /** The call's place in the client's order of writes. Undefined if the request has no `writeTargets`. */
   readonly writeOrderPlace: PlaceInWriteOrder | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
@@ -70,7 +70,7 @@ export type Call = {
   renewCredential: (() => Promise<Credential>) | undefined
   /**
    * What the call is doing: its newest attempt, its wait for earlier writes of its keys, or `waiting` for a
-   * backoff or a write id. Undefined while the call waits only for its late attempts.
+   * backoff or a write id. Undefined while the call waits only for its overdue attempts.
    */
   currentAttemptOrWait: Attempt | WriteOrderWait | 'waiting' | undefined
   /** The attempts that are overdue but still in flight. */
@@ -129,8 +129,9 @@ export function attemptOfPreviousWrite({ writeOrderPlace }: Call): Attempt | und
 /** The result of one attempt. `sent` is true if any byte of the request may have been sent. */
 export type AttemptResult =
   /**
-   * The node has responded. `isOvertakenByLaterWrite` is true if the node gave this write a retryable refusal, but may
-   * have accepted a later write of its key in the same batch. A retry would then reverse their order.
+   * The node has responded. `isOvertakenByLaterWrite` is true if the node gave this write a retryable
+   * refusal, but may have accepted a later write of its key in the same batch. A retry would then reverse
+   * their order.
    */
   | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertakenByLaterWrite: boolean }
   /** The attempt was not sent, because an earlier write of the key is in another request. */
@@ -140,8 +141,8 @@ export type AttemptResult =
   | { readonly type: 'timeout' | 'aborted'; readonly sent: boolean }
 
 /**
- * The timer and the callbacks that a client's attempts share. `onEnd` runs once for each attempt, and
- * `onLate` at most once before that. Neither throws.
+ * The timer and the callbacks that a client's attempts share. `onAttemptEnd` runs once for each attempt, and
+ * `onAttemptOverdue` at most once before that. Neither throws.
  */
 export type AttemptContext = {
   readonly timeouts: Timeouts
@@ -155,8 +156,8 @@ export type AttemptPlan = {
   /** How long the server may take to begin its response. */
   readonly headersTimeoutMs: number
   /**
-   * After this time without a response the attempt is late. Another attempt may then begin, and this attempt
-   * stays open.
+   * After this time without a response the attempt is overdue. Another attempt may then begin, and this
+   * attempt stays open.
    */
   readonly overdueAfterMs: number | undefined
   /**

@@ -42,8 +42,9 @@ export function packBatch(
 
 /**
  * The MessagePack type bytes for one type that has a size, such as a string or a list. A size below
- * `inlineSizeLimit` is added to the type byte `inline`. A larger size follows the type byte `u8`, `u16` or
- * `u16 + 1`, in 8, 16 or 32 bits. Lists and maps have no 8-bit form.
+ * `inlineSizeLimit` is added to the type byte `inlineSizeTypeByte`. A larger size follows the type byte
+ * `size8TypeByte`, `size16TypeByte` or `size16TypeByte + 1`, in 8, 16 or 32 bits. Lists and maps have no
+ * 8-bit form.
  */
 type TypeBytes = {
   readonly inlineSizeTypeByte: number

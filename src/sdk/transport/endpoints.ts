@@ -107,7 +107,8 @@ export class Endpoints {
 
   /**
    * Returns the best endpoint for this kind of request, without sorting all endpoints. This shortcut returns
-   * undefined while any endpoint has a penalty for a recent failure. The caller must then use `ordered`.
+   * undefined while any endpoint has a penalty for a recent failure. The caller must then use
+   * `endpointsBestFirst`.
    */
   preferredEndpoint(now: number, kind: RequestKind): string | undefined {
     if (this.#penaltyEndByAddress.size > 0) {
@@ -219,8 +220,9 @@ export class Endpoints {
   }
 
   /**
-   * Records that this endpoint has responded, so that it is no longer tried last. It becomes the current
-   * endpoint if the current endpoint has failed recently.
+   * Records that this endpoint has responded, so that it is no longer tried last. If the current endpoint has
+   * failed recently, this endpoint replaces it. A read replica that discovery has found never replaces the
+   * current endpoint, because the replica may be far away.
    */
   recordSuccess(address: string): void {
     if (this.#penaltyEndByAddress.size === 0) return
@@ -231,8 +233,8 @@ export class Endpoints {
   }
 
   /**
-   * Moves an endpoint to the end of the order for `failedEndpointPenaltyMs`, because it has refused, has not responded, or
-   * is about to stop.
+   * Moves an endpoint to the end of the order for `failedEndpointPenaltyMs`, because it has refused, has not
+   * responded, or is about to stop.
    */
   penalise(address: string, now: number): void {
     this.#penaltyEndByAddress.set(address, now + failedEndpointPenaltyMs)

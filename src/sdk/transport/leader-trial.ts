@@ -12,8 +12,8 @@ const trialReadsPerEndpoint = 9
 const maxLeaderToUsualLatencyRatio = 0.9
 
 /**
- * The time between two trials, in milliseconds. It doubles, up to `maxTrialIntervalMs`, while the result stays the
- * same.
+ * The time between two trials, in milliseconds. It doubles, up to `maxTrialIntervalMs`, while the result
+ * stays the same.
  */
 const minTrialIntervalMs = 1000
 const maxTrialIntervalMs = 10_000

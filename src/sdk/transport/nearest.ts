@@ -26,8 +26,9 @@ export type NearestDependencies = {
 }
 
 /**
- * A node that may serve stale reads. `rank` is a random number that breaks ties between equally near nodes.
- * `roundTripMs` is undefined while the node is not known to be ready. `nextMeasurementAt` is when to measure it again.
+ * A node that may serve stale reads. `randomTieBreaker` is a random number that breaks ties between equally
+ * near nodes. `roundTripMs` is undefined while the node is not known to be ready. `nextMeasurementAt` is when
+ * to measure it again.
  */
 type CandidateNode = {
   readonly randomTieBreaker: number
@@ -58,7 +59,10 @@ export class NearestNodes {
     return this.#orderedAddresses
   }
 
-  /** Records that a node has failed. `ordered` leaves its address out until a new measurement succeeds. */
+  /**
+   * Records that a node has failed. `addressesNearestFirst` leaves its address out until a new measurement
+   * succeeds.
+   */
   recordFailure(address: string, now: number): void {
     const candidate = this.#candidates.get(address)
     if (candidate === undefined) return

@@ -45,8 +45,8 @@ export type RetryDecision =
    * The request may be retried.
    * - `pauseMs`: how long the server has asked the client to wait.
    * - `isClusterWide`: the cause affects the whole cluster, so asking another endpoint at once is useless.
-   * - `ambiguous`: this attempt may have taken effect, or may still do so.
-   * - `permanent`: this endpoint will keep failing until somebody changes its setup.
+   * - `mayHaveTakenEffect`: this attempt may have taken effect, or may still do so.
+   * - `isPermanentAtEndpoint`: this endpoint will keep failing until somebody changes its setup.
    */
   | {
       readonly type: 'retry'

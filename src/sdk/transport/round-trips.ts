@@ -34,8 +34,8 @@ export class RoundTripEstimator {
   }
 
   /**
-   * Measures the round trip of a request whose response has just arrived. `allowedNodeWaitMs` is how long the node
-   * was allowed to keep the request waiting. If the response took at least that long, the node's wait is
+   * Measures the round trip of a request whose response has just arrived. `allowedNodeWaitMs` is how long the
+   * node was allowed to keep the request waiting. If the response took at least that long, the node's wait is
    * subtracted.
    */
   record(

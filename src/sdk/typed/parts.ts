@@ -15,7 +15,7 @@ export type ValuePartSnapshot = {
 }
 
 /**
- * A serialization of a value, by which values are compared: equal values have equal fingerprints. Undefined
+ * A serialization of a value, by which values are compared: equal values have equal texts. Undefined
  * if the value cannot be serialized, for example because it has a cycle.
  */
 export type ComparableJson = string | undefined
@@ -30,8 +30,8 @@ export function comparableJsonOf(value: unknown): ComparableJson {
   try {
     return JSON.stringify(value, comparableJsonReplacer) ?? 'undefined'
   } catch {
-    // A value with a cycle has no fingerprint, and so always counts as changed. It is no error here, because
-    // the caller may remove the cycle or never write the value.
+    // A value with a cycle has no comparable JSON, and so always counts as changed. It is no error here,
+    // because the caller may remove the cycle or never write the value.
     return undefined
   }
 }
@@ -133,8 +133,9 @@ export function findItemsAsRead(
 }
 
 /**
- * The data by which an array item is matched with an item of another version of the array. `fields` has one
- * text for each field of the item, made of the field's name and its value's fingerprint.
+ * The data by which an array item is matched with an item of another version of the array.
+ * `fieldNameValueTexts` has one text for each field of the item, made of the field's name and its value's
+ * comparable JSON.
  */
 type ArrayItemMatchData = {
   readonly comparableJson: ComparableJson

@@ -124,7 +124,7 @@ export class ValueRewriter<Output> {
 
 type ValuePath = readonly (string | number)[]
 
-/** A path in the caller's value, and the fingerprint that the schema's output had at that path. */
+/** A path in the caller's value, and the comparable JSON that the schema's output had at that path. */
 type ValueLocation = { readonly path: ValuePath; readonly comparableJson: ComparableJson }
 
 /** The caller's value, with the stored JSON in place of every unchanged part. */
@@ -157,8 +157,8 @@ class JsonDraft {
   ) {
     this.#key = key
     this.#snapshotByObject = snapshotByObject
-    // A value without a fingerprint may have a cycle, on which the merge below would never end. `jsonText` is
-    // called only to throw the error for such a value.
+    // A value without comparable JSON may have a cycle, on which the merge below would never end. `jsonText`
+    // is called only to throw the error for such a value.
     if (comparableJsonOf(value) === undefined) jsonText(key, value)
     this.#mergedValue = this.#merge(value, earlierSnapshot, [])
   }
@@ -216,8 +216,8 @@ class JsonDraft {
 
   #recordSchemaAddedField(value: unknown, location: ValueLocation): unknown {
     // A field that the schema has added is not stored if JSON cannot represent its value, such as a `bigint`
-    // or a `Set`. The fingerprint marks such values with NUL. Nothing is lost, because the schema adds the
-    // field again at the next read.
+    // or a `Set`. The comparable JSON marks such values with NUL. Nothing is lost, because the schema adds
+    // the field again at the next read.
     if (value === undefined || location.comparableJson?.includes('"\\u0000')) return undefined
     this.schemaAddedFields.push(location)
     return this.#serializeOnlyIfIncluded(location, copyThroughJson(value))

@@ -107,7 +107,7 @@ export class StoreWatcher {
     try {
       yield placeholderEvent
       for (;;) {
-        // A watch is taken off a shared stream (parked) if the application reads too slowly. It gets a new
+        // A watch is taken off a shared stream if the application reads too slowly. It gets a new
         // stream once the application has read all queued events.
         if (subscription.isDetachedAsTooSlow && subscription.isQueueEmpty) this.#openOwnStream(subscription)
         const event = await subscription.next(signal)
