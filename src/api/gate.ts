@@ -114,12 +114,12 @@ export class Gate {
         checkQueryAndHeaders(gateRequestOf(request), rule)
         return
       }
-      request.directResponse.beginSpan()
+      request.direct.beginSpan()
       const gateRequest = gateRequestOf(request)
       // A path that ends in `/stores/` names no store, so it gets a 404. The router still matches that path,
       // with an empty store name.
       if (typeof rule.requiredAccess === 'object' && gateRequest.store === '') throw routeNotFoundError()
-      request.directResponse.permit = await this.authorize(gateRequest, rule)
+      request.direct.permit = await this.authorize(gateRequest, rule)
     }
   }
 
@@ -209,7 +209,7 @@ export class Gate {
 }
 
 /** Returns the permit of a request. Only the handlers of routes that need a token may call this. */
-export function permitOf({ directResponse: { permit } }: FastifyRequest): Permit {
+export function permitOf({ direct: { permit } }: FastifyRequest): Permit {
   assert(permit !== undefined, 'an open route has no permit')
   return permit
 }
@@ -253,7 +253,7 @@ function keyInPath({ method, target }: GateRequest): Uint8Array | TrivetError {
 }
 
 function gateRequestOf(request: FastifyRequest): GateRequest {
-  const { method, originalUrl: target, headers, raw: message, directResponse } = request
+  const { method, originalUrl: target, headers, raw: message, direct } = request
   const { store = '' } = request.params as { readonly store?: string }
   return {
     method,
@@ -262,7 +262,7 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
     query: request.query as GateRequest['query'],
     store,
     message,
-    traceparent: directResponse.span?.traceparent,
+    traceparent: direct.span?.traceparent,
   }
 }
 

@@ -153,7 +153,7 @@ export function route<Params, Query, Body, Result>(
 
 async function createRouteCall(context: RouteContext, reply: FastifyReply): Promise<RouteCall> {
   const { request } = reply
-  const { params, query, body, headers, directResponse: response } = request
+  const { params, query, body, headers, direct: response } = request
   const permit = response.permit && (await context.gate.applyReadPosition(response.permit, query as object))
   const call: RouteCall = {
     ...context,

@@ -368,7 +368,7 @@ function configureApp(app: FastifyInstance, { responseContext, bodyReader }: Rou
     // of a form.
     const shouldSkipParsing =
       request.routeOptions.config.handlerReadsBody === true || isWithoutBody(request.raw)
-    if (request.is404 || request.directResponse.permit === undefined || shouldSkipParsing) {
+    if (request.is404 || request.direct.permit === undefined || shouldSkipParsing) {
       done(null)
       return
     }
@@ -389,7 +389,7 @@ function configureApp(app: FastifyInstance, { responseContext, bodyReader }: Rou
 }
 
 async function readJson(bodyReader: BodyReader, request: FastifyRequest): Promise<unknown> {
-  const body = await bodyReader.read(request.directResponse, permitOf(request), {
+  const body = await bodyReader.read(request.direct, permitOf(request), {
     errorCode: 'request-too-large',
     maxBytes: request.routeOptions.bodyLimit,
     memoryPerBodyByte: 8,

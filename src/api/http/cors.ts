@@ -33,12 +33,12 @@ const preflightMaxAgeSeconds = 600
 /** Adds a hook that answers preflight requests from these origins for any path, without a token. */
 export function addPreflightHook(app: FastifyInstance, origins: AllowedOrigins): void {
   if (origins.length === 0) return
-  app.addHook('onRequest', ({ method, headers: { origin = '' }, directResponse }, reply, done) => {
+  app.addHook('onRequest', ({ method, headers: { origin = '' }, direct }, reply, done) => {
     if (method !== 'OPTIONS' || !origins.includes(origin)) {
       done()
       return
     }
-    directResponse.route = '*'
+    direct.route = '*'
     reply
       .code(204)
       .header('access-control-allow-methods', 'GET, HEAD, PUT, POST, PATCH, DELETE')

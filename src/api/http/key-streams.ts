@@ -74,7 +74,7 @@ export class KeyStreams {
   async streamListing(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
     const { budget } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
-    const reservation = reservationFor(budget.answers, reply.request.directResponse, permit)
+    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxValueBytes = listing.values ? permit.maxValueBytes : 0
     const pageAndValueBytes = pageMemoryBytes + maxValueBytes
     await reservation.resize(pageAndValueBytes, permit)
@@ -95,11 +95,11 @@ export class KeyStreams {
     const streamSlot = this.#takeStreamSlot(permit, reply)
     // This reservation is not passed to `sendChunks`, which would shrink it to the size of each progress
     // line. The counter keeps its partial counts in memory until the end, so the whole reservation must stay.
-    const reservation = reservationFor(budget.answers, reply.request.directResponse, permit)
+    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)
     const counter = await streamSlot.keepReservedDuring(KeyCounter.open(reads, permit, query))
-    reply.request.directResponse.revision = counter.revision
+    reply.request.direct.revision = counter.revision
     if (!acceptsNdjson(reply.request))
       return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.countToEnd()))
     let finalLine: KeyCount | StreamEnd | undefined
@@ -122,7 +122,7 @@ export class KeyStreams {
 
   #takeStreamSlot(permit: Permit, reply: FastifyReply): Reservation {
     const { budget } = this.#deps.service
-    const streamSlot = reservationFor(budget.keyStreams, reply.request.directResponse, permit)
+    const streamSlot = reservationFor(budget.keyStreams, reply.request.direct, permit)
     if (!streamSlot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
       throw new TrivetError(
@@ -153,7 +153,7 @@ export class KeyStreams {
       reauthorizeIntervalMs: this.#timeLimits.grantCheckIntervalMs,
     })
     const { revision, close } = scan
-    request.directResponse.revision = revision
+    request.direct.revision = revision
     let keyCount = 0
     let isDone = false
     const nextLines = async (): Promise<Buffer> => {

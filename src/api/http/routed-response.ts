@@ -12,7 +12,7 @@ import type { ResponseContext } from './response-context.ts'
 declare module 'fastify' {
   interface FastifyRequest {
     /** The object that writes this request's response. */
-    directResponse: DirectResponse
+    direct: DirectResponse
   }
 }
 
@@ -21,11 +21,11 @@ declare module 'fastify' {
  * added.
  */
 export function addResponseHooks(app: FastifyInstance, responseContext: ResponseContext): void {
-  app.decorateRequest('directResponse')
+  app.decorateRequest('direct')
   app.addHook('onRequest', (request, reply, done) => {
     const { url } = request.routeOptions
-    request.directResponse = createDirectResponse(reply, responseContext)
-    request.directResponse.route = url === undefined || request.is404 ? 'none' : routeTemplateOf(url)
+    request.direct = createDirectResponse(reply, responseContext)
+    request.direct.route = url === undefined || request.is404 ? 'none' : routeTemplateOf(url)
     done()
   })
   // This hook sends the response through `DirectResponse`. It never calls Fastify's `done` callback, because
@@ -53,7 +53,7 @@ export function sendChunks(reply: FastifyReply, source: ChunkSource): Promise<vo
 
 /** Returns the common headers, and the headers that the handler has set. */
 function responseHeaders(reply: FastifyReply): string[] {
-  const headerList = reply.request.directResponse.commonHeaders()
+  const headerList = reply.request.direct.commonHeaders()
   if (!reply.hasHeader('cache-control')) headerList.push('Cache-Control', 'no-store')
   for (const [name, value] of Object.entries(reply.getHeaders())) headerList.push(name, String(value))
   return headerList
@@ -61,7 +61,7 @@ function responseHeaders(reply: FastifyReply): string[] {
 
 /**
  * Creates the `DirectResponse` for a request. Once the `onRequest` hook has run, callers must use
- * `request.directResponse` instead.
+ * `request.direct` instead.
  */
 export function createDirectResponse(
   { request, raw: response }: FastifyReply,
@@ -76,7 +76,7 @@ export function createDirectResponse(
  * responds instead. Headers that the handler has already set on `reply` are not sent with it.
  */
 export function hijackResponse(reply: FastifyReply): DirectResponse {
-  return reply.hijack().request.directResponse
+  return reply.hijack().request.direct
 }
 
 /**
