@@ -341,7 +341,7 @@ export class NodeHost {
       closing: (id: StreamId) => this.#openStreamsById.get(id)?.endWithClosingEvent?.(),
       /**
        * Restores a backup that the client thread is receiving. The node's thread asks for one chunk at a time
-       * with a `wanted` message, and the client thread answers by calling `chunk`.
+       * with a `restoreAwaitingChunk` message, and the client thread answers by calling `chunk`.
        */
       restore: (
         { stream: restoreId, ...options }: { stream: StreamId; id: string; token: string },
@@ -455,7 +455,7 @@ export class NodeHost {
     while (!this.#isClosed) {
       const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | undefined>()
       this.#requestedChunks.set(restoreId, { resolve, reject })
-      this.#responseBatcher.add({ wanted: restoreId })
+      this.#responseBatcher.add({ restoreAwaitingChunk: restoreId })
       const chunk = await promise
       if (chunk === undefined) return
       yield chunk

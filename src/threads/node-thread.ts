@@ -109,8 +109,8 @@ export class NodeThreadClient {
     applyChanges(this.tokens, changedTokens)
     applyChanges(this.stores, changedStores)
     for (const response of responses) {
-      if ('wanted' in response) {
-        void this.#sendChunk(response.wanted)
+      if ('restoreAwaitingChunk' in response) {
+        void this.#sendChunk(response.restoreAwaitingChunk)
         continue
       }
       if ('evaluation' in response) {

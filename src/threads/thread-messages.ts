@@ -51,7 +51,7 @@ export type RpcResponse =
   /** The next items of a `LongList`, sent ahead of the result. */
   | { readonly id: number; readonly items: readonly unknown[] }
   /** Asks the client thread for the next chunk of a restore. */
-  | { readonly wanted: StreamId }
+  | { readonly restoreAwaitingChunk: StreamId }
   | { readonly evaluation: EvaluationRequest }
 
 /**
