@@ -45,7 +45,8 @@ describe.each([1, 2, 3, 4])(
         if (leader === undefined) cluster.run(1)
         else if (draw < 8) cluster.propose(leader, bytes('one'), [])
         else if (draw < 16) {
-          if (cluster.raft(leader).skippableTicks > 0) expect(unnotifiedFollowers(cluster, leader)).toEqual([])
+          if (cluster.raft(leader).skippableTicks > 0)
+            expect(unnotifiedFollowers(cluster, leader)).toEqual([])
           cluster.tick(leader, 1 + random.below(3))
           expect(unnotifiedFollowers(cluster, leader)).toEqual([])
         } else if (draw > 18 || other === leader) move(cluster, random)

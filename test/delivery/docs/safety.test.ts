@@ -15,8 +15,11 @@ const rules = new Map(
     .map((text) => [text.slice(0, text.indexOf('.')), text]),
 )
 
+/** A title names its rules at its end, or before the colon that introduces its case. */
 function rulesTestedIn(path: string): readonly string[] {
-  return [...read(path).matchAll(/ \(rules? ([\d, ]+)\)['"`],/g)].flatMap(([, list = '']) => list.split(', '))
+  return [...read(path).matchAll(/ \(rules? ([\d, ]+)\)(?:['"`],|: )/g)].flatMap(([, list = '']) =>
+    list.split(', '),
+  )
 }
 
 it('every safety rule has a test, and no test names a rule that does not exist', () => {
