@@ -73,7 +73,7 @@ export async function createSender<Level extends StateLevel = MemoryState>(
           return state.copies.snapshot()
         },
         hasFiles: state.copies.hasFiles,
-        files: () => state.copies.snapshotInFiles(),
+        snapshotInFiles: () => state.copies.snapshotInFiles(),
       },
     },
   }) as StateMachine
