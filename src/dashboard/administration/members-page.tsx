@@ -176,7 +176,7 @@ function NewMemberDialog({
           p2p,
           peer,
           ...(readOnly && { readOnly }),
-          ...(isNew ? {} : { replacedMemberId }),
+          ...(isNew ? {} : { replaces: replacedMemberId }),
         })
       }}
     >
