@@ -150,7 +150,7 @@ function addUpdateCommand(tokenCommand: Command): void {
         ? flagErrorOf(options, '--admin, --monitor, --backup, --store or --manifest')
         : missingFlagsError
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
-      const store = await storesOf(options)
+      const store = await storesToGrant(options)
       using api = new ApiClient(await connectionOf(options))
       const tokenChanges = hasGrants
         ? { ...permissionsOf({ ...options, store }), ttl }
@@ -168,7 +168,7 @@ function expiryText(name: string, expires: Date | undefined): string {
   return expires === undefined ? `${name} does not expire` : `${name} expires at ${expires.toISOString()}`
 }
 
-async function storesOf({
+async function storesToGrant({
   manifest,
   component,
   store,
@@ -197,7 +197,7 @@ function addCreateCommand(tokenCommand: Command): void {
       const flagError = flagErrorOf(options, '--admin, --monitor, --backup, --store, --manifest or --app')
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       if (name === undefined) command.error("error: missing required argument 'name'", { exitCode: 2 })
-      const store = await storesOf(options)
+      const store = await storesToGrant(options)
       if (options.secretStdin)
         warnOfIgnoredFlags(command, ['secretFile'], 'the secret comes from standard input')
       const secret = options.secretStdin === true ? await secretFromInput() : undefined

@@ -39,8 +39,8 @@ export type PageReadTicket = {
   readonly team: string
   readonly token: string
   /**
-   * Resolves when the stream has got one of its team's slots. The stream then reserves memory, and calls
-   * `read`.
+   * Resolves when this stream may begin its page. Only a few streams of one team (a tenant) may do so at a
+   * time. The stream then reserves memory, and calls `read`.
    */
   readonly mayReserveMemory: PromiseWithResolvers<void>
 }

@@ -26,8 +26,8 @@ export type ChangeInfo = {
   /** The log time of the change's entry. */
   readonly time: number
   /**
-   * The name of the token that made the change; undefined for `expire`. On disk the field also lists the
-   * tokens that minted this token (`authorOf`).
+   * The name of the token that made the change; undefined for `expire`. For a minted token, the field on disk
+   * also names its direct minter and its first minter (`authorOf`).
    */
   readonly by: string | undefined
 }

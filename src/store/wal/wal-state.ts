@@ -18,7 +18,10 @@ export class LogState {
   #lastEntry: Position
   /** The index of the first entry that can still be read. */
   #firstIndex: number
-  /** The entry before the first entry, taken from the header of the oldest segment. */
+  /**
+   * The entry before the first entry at the time when the log was opened. It comes from the header of the
+   * oldest segment.
+   */
   readonly #entryBeforeFirst: Position
   #termStarts: Position[] = []
   #configurations: SegmentHeader['configuration'][]
