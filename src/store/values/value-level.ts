@@ -86,8 +86,8 @@ export type ValueLevelOptions = {
 }
 
 /**
- * A row that goes into a value file. `source` is the row as the batch passed it. Its pointer later gets the
- * key from there, so that the key is not copied.
+ * A row that goes into a value file. `originalRow` is the row as the batch passed it. Its pointer later gets
+ * the key from there, so that the key is not copied.
  */
 type LargeRow = RowToAppend & { readonly originalRow?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
 
@@ -423,7 +423,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
     )
       return undefined
     const location = decodePointer(formerKey, pointer)
-    const rowWithFirstBytesOnly = { key: row.key, value: firstBytesOf(pointer), source: row }
+    const rowWithFirstBytesOnly: LargeRow = { key: row.key, value: firstBytesOf(pointer), originalRow: row }
     return { pointer: this.#pointerRow(rowWithFirstBytesOnly, location), location }
   }
 

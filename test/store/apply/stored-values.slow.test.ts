@@ -1,14 +1,16 @@
 // Tests small commands on many large values. The values must stay on the disk, and all results must be the
 // same as with values in memory.
 
+import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeferredRow } from '../../../src/store/engine/deferred-row.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
+import { hashRow } from '../../../src/store/rows/row-hash.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
@@ -223,6 +225,37 @@ it('loses no large value if garbage collection runs on its value file while the 
   await eventually(async () => expect(await readdir(directory)).not.toContain('000001.values'))
   for (const { key } of rows) expect(level.getSync(key)?.length).toBe(length)
   await level.close()
+})
+
+it('keeps no copy of the key in a batch that reuses the pointer of a moved value', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  const formerKey = recordKey(1, bytes('former'))
+  const value = encodeRecord(formerKey, {
+    value: Buffer.alloc(1024 * KiB),
+    contentType: 'x',
+    revision: 1,
+    createdRevision: 1,
+    expires: undefined,
+  })
+  const hash = hashRow(formerKey, value)
+  await level.write([{ key: formerKey, value, hash }], realClock)
+  const newKey = recordKey(1, bytes('new'))
+  const movedRow = new DeferredRow({
+    name: newKey.toString('latin1'),
+    formerName: formerKey.toString('latin1'),
+    length: value.length,
+    hashBeforeMove: hash,
+    load: () => assert.fail('The batch has read the value instead of reusing the pointer'),
+  })
+  const writeToLevelDb = vi.spyOn(level.stored as StateLevel, 'write')
+  await level.write([movedRow], realClock)
+  await level.close()
+  const pointerRow = writeToLevelDb.mock.calls[0]?.[0].find(({ key }) => newKey.equals(key))
+  // A row without its own copy has to ask the moved row for the key.
+  const keyOfMovedRow = vi.spyOn(movedRow, 'key', 'get')
+  expect(pointerRow?.key).toEqual(newKey)
+  expect(keyOfMovedRow).toHaveBeenCalledOnce()
 })
 
 describe.each(backends)('a member with little memory: $name', ({ make }) => {
