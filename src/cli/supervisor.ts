@@ -61,7 +61,7 @@ type CommandRun = {
   readonly group: ProcessGroup
   readonly terminationRequest: AbortSignal
   readonly mayResume: () => boolean
-  /** Whether the supervisor or the user has sent SIGTERM to the command. Undefined if neither has. */
+  /** Who has sent SIGTERM to the command. Undefined if nobody has. */
   terminatedBy: 'supervisor' | 'user' | undefined
   /**
    * The last signal that `sendChangeSignal` sent to tell the command that a key has changed. It is cleared
