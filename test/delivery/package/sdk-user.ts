@@ -20,9 +20,9 @@ export async function run(
   { cwd, env }: RunOptions,
 ): Promise<string> {
   try {
-    return (
-      await promisify(execFile)(executable, args, { cwd, env: { ...process.env, ...env }, timeout: 800_000 })
-    ).stdout
+    // SIGKILL, because an npm that hangs in a download does not end on SIGTERM, and would hang the whole run.
+    const options = { cwd, env: { ...process.env, ...env }, timeout: 800_000, killSignal: 'SIGKILL' } as const
+    return (await promisify(execFile)(executable, args, options)).stdout
   } catch (error) {
     throw new Error(`${String(error)}\n${Object(error).stdout}`)
   }
