@@ -21,8 +21,11 @@ export const errorStatuses: ReadonlyMap<string, number> = new Map(
   ),
 )
 
+const [, redisErrorSection = ''] = page('redis').split(/^## Errors$/m)
+
+/** The codes that begin a row of the table of Redis errors. Words may follow the codes in their cell. */
 export const redisErrors: ReadonlySet<string> = new Set(
-  [...page('redis').matchAll(/^\| ((?:`[A-Z]+` )+) *\|/gm)].flatMap(([, codes = '']) => quoted(codes)),
+  [...redisErrorSection.matchAll(/^\| ((?:`[A-Z]+` )+)/gm)].flatMap(([, codes = '']) => quoted(codes)),
 )
 
 type Responses = Record<string, { content?: Record<string, { schema: object }> }>
