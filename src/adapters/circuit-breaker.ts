@@ -3,12 +3,12 @@
 // test read, the probe, at most once per second, and closes the circuit when a probe succeeds.
 //
 // Each waiting call has its own timer and promise, because the requests of a Cloudflare Worker cannot share
-// timers or promises (`sdk/runtime.ts`).
+// timers or promises (`sdk/support/runtime.ts`).
 
-import { isTransient, isTrivetError } from '../sdk/failures.ts'
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
-import { hasIsolatedRequests } from '../sdk/runtime.ts'
-import { maxStaleOf } from '../sdk/staleness.ts'
+import { maxStaleOf } from '../sdk/model/staleness.ts'
+import { isTransient, isTrivetError } from '../sdk/support/failures.ts'
+import { hasIsolatedRequests } from '../sdk/support/runtime.ts'
 
 const probeIntervalMs = 1000
 /**

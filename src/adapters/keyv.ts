@@ -1,8 +1,8 @@
 // Storage adapters for Keyv: `KeyvTrivet` for Keyv 6, and `Keyv5Trivet` for Keyv 5. Both use the same keys,
 // so that data survives an upgrade of Keyv.
 
-import { isTrivetError } from '../sdk/failures.ts'
 import type { SetOptions, StalenessOptions, Store, Value } from '../sdk/index.ts'
+import { isTrivetError } from '../sdk/support/failures.ts'
 import { type FailFastStore, withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringAt, expiringIn, textOf } from './values.ts'
 

@@ -2,9 +2,9 @@
 // JavaScript hosts that run WebAssembly components, after the tool jco has compiled the components to
 // JavaScript.
 
-import { isTrivetError } from '../sdk/failures.ts'
 import { type Cas, type Client, type Store, TrivetError } from '../sdk/index.ts'
-import { withResolvers } from '../sdk/runtime.ts'
+import { isTrivetError } from '../sdk/support/failures.ts'
+import { withResolvers } from '../sdk/support/runtime.ts'
 
 export type KeyValueOptions = {
   /** Maps the labels that a component uses to the names of stores: `{ default: 'carts' }`. */

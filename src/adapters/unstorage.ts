@@ -1,9 +1,9 @@
 // A driver for unstorage. Its `watch` also reports the changes that other processes make.
 
-import { isTransient } from '../sdk/failures.ts'
 import type { StalenessOptions, Store, Value } from '../sdk/index.ts'
-import { sleep } from '../sdk/transport/sleep.ts'
-import type { Bytes } from '../sdk/types.ts'
+import type { Bytes } from '../sdk/model/types.ts'
+import { isTransient } from '../sdk/support/failures.ts'
+import { sleep } from '../sdk/support/sleep.ts'
 import { withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringIn, textOf } from './values.ts'
 

@@ -3,7 +3,7 @@
 import http from 'node:http'
 import https from 'node:https'
 import { NotReadyDetails } from '../protocol/diagnosis.ts'
-import { readBySchema, requireFields } from '../sdk/transport/responses.ts'
+import { readBySchema, requireFields } from '../sdk/model/fields.ts'
 
 export type Readiness = NotReadyDetails & { readonly isReady: boolean }
 

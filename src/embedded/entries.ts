@@ -1,6 +1,6 @@
 // Converts the node's items from listings and watches to the types of the SDK.
 
-import type { EntryHead } from '../sdk/types.ts'
+import type { EntryHead } from '../sdk/model/types.ts'
 import type { Item } from '../store/model/items.ts'
 
 /**

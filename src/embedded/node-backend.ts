@@ -8,12 +8,11 @@ import type { LeaseDescription } from '../protocol/leases.ts'
 import type { KeyCount } from '../protocol/levels.ts'
 import { pageLimits } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
-import { type AuditOptions, formatSince, type UsageOptions } from '../sdk/audit.ts'
-import type { Backend, HistoryRequest, PageQuery, RefreshWatch } from '../sdk/backend.ts'
-import { formatPoint } from '../sdk/history.ts'
-import type { LeaseBackend } from '../sdk/leases/lease.ts'
-import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
-import { idempotencyKeyOf, isWrite, type KeyBounds, type SingleOperation } from '../sdk/operations.ts'
+import type { Backend, HistoryRequest, LeaseBackend, PageQuery, RefreshWatch } from '../sdk/model/backend.ts'
+import type { ResponseFields } from '../sdk/model/fields.ts'
+import type { Child, CountOptions, LevelOptions } from '../sdk/model/levels.ts'
+import { idempotencyKeyOf, isWrite, type KeyBounds, type SingleOperation } from '../sdk/model/operations.ts'
+import { formatPoint } from '../sdk/model/options.ts'
 import {
   type ListedEntry,
   listedEntryToEntry,
@@ -23,10 +22,8 @@ import {
   type SingleResult,
   type TransactionOutcome,
   type TransactionRequest,
-} from '../sdk/results.ts'
-import { maxStaleOf } from '../sdk/staleness.ts'
-import type { RestLeases } from '../sdk/transport/leases.ts'
-import type { ResponseFields } from '../sdk/transport/responses.ts'
+} from '../sdk/model/results.ts'
+import { maxStaleOf } from '../sdk/model/staleness.ts'
 import type {
   CallOptions,
   KeysOptions,
@@ -36,9 +33,11 @@ import type {
   WatchEvent,
   WatchOptions,
   WriteOptions,
-} from '../sdk/types.ts'
-import type { UndoBackend } from '../sdk/undo/types.ts'
-import { type WriteOrderOptions, writeTargetsOf } from '../sdk/write-order.ts'
+} from '../sdk/model/types.ts'
+import type { UndoBackend } from '../sdk/model/undo-types.ts'
+import { type WriteOrderOptions, writeTargetsOf } from '../sdk/model/write-order.ts'
+import { type AuditOptions, formatSince, type UsageOptions } from '../sdk/rest/audit.ts'
+import type { RestLeases } from '../sdk/rest/leases.ts'
 import type { CommandCaller } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { decodeCursor, encodeCursor } from '../service/cursor.ts'

@@ -3,8 +3,8 @@
 
 import type { Reservation } from '../budget/reservation.ts'
 import { timeAgo } from '../protocol/time-ago.ts'
-import type { CallOptions } from '../sdk/types.ts'
-import type { UndoBackend } from '../sdk/undo/types.ts'
+import type { CallOptions } from '../sdk/model/types.ts'
+import type { UndoBackend } from '../sdk/model/undo-types.ts'
 import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 

@@ -3,17 +3,17 @@
 
 import type { WatchEvent as NodeEvent, WatchEnd, WatchStart, WatchStream } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { RefreshWatch } from '../sdk/backend.ts'
-import { withValueReaders } from '../sdk/entry.ts'
-import { sleep } from '../sdk/transport/sleep.ts'
-import type { WatchEvent, WatchOptions } from '../sdk/types.ts'
-import { formatPosition, isPositionAfter, parsePosition } from '../sdk/watch/position.ts'
+import type { RefreshWatch } from '../sdk/model/backend.ts'
+import { withValueReaders } from '../sdk/model/entry.ts'
 import {
   markAsLastOfRevision,
   progressEvent,
   RevisionEndMarker,
   type StreamEvent,
-} from '../sdk/watch/revision-ends.ts'
+} from '../sdk/model/revision-ends.ts'
+import type { WatchEvent, WatchOptions } from '../sdk/model/types.ts'
+import { formatPosition, isPositionAfter, parsePosition } from '../sdk/rest/watch/position.ts'
+import { sleep } from '../sdk/support/sleep.ts'
 import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 import { entryHeadOf, keyText } from './entries.ts'

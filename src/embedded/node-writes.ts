@@ -1,12 +1,10 @@
 // Executes the application's writes on the embedded node. The writes of one key take effect in the order in
-// which the application called them (`sdk/write-order.ts`). Writes that queue up on one key are proposed
+// which the application called them (`sdk/model/write-order.ts`). Writes that queue up on one key are proposed
 // together, so that a busy key does not need one commit for each write.
 
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { SingleOperation } from '../sdk/operations.ts'
-import { abortable } from '../sdk/transport/sleep.ts'
-import { Timeouts } from '../sdk/transport/timeouts.ts'
+import type { SingleOperation } from '../sdk/model/operations.ts'
 import {
   type PlaceInWriteOrder,
   WriteOrder,
@@ -15,7 +13,9 @@ import {
   type WriteTarget,
   writeOrderOption,
   writeTargetOf,
-} from '../sdk/write-order.ts'
+} from '../sdk/model/write-order.ts'
+import { abortable } from '../sdk/support/sleep.ts'
+import { Timeouts } from '../sdk/support/timeouts.ts'
 import type { Idempotency } from '../service/idempotency.ts'
 import type { InputDialect } from '../service/input/input.ts'
 import { type Response, responseOfResult } from '../service/operations.ts'

@@ -13,15 +13,16 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { RangeDeleted } from '../protocol/keys.ts'
 import type { LeaseDescription, LeaseDetails } from '../protocol/leases.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
-import type { NewStore } from '../sdk/administration.ts'
-import type { AuditOptions, UsageOptions } from '../sdk/audit.ts'
-import { type Duration, toMilliseconds } from '../sdk/duration.ts'
 import { acquireLease, type Lease } from '../sdk/leases/lease.ts'
-import { checkOptions } from '../sdk/options.ts'
-import { LifecycleScope } from '../sdk/scope.ts'
-import { type StoreChanges, settingsRequestBody } from '../sdk/settings.ts'
-import { maxStaleOf } from '../sdk/staleness.ts'
+import { checkOptions } from '../sdk/model/options.ts'
+import { maxStaleOf } from '../sdk/model/staleness.ts'
+import type { CallOptions, StalenessOptions } from '../sdk/model/types.ts'
+import type { NewStore } from '../sdk/rest/administration.ts'
+import type { AuditOptions, UsageOptions } from '../sdk/rest/audit.ts'
+import { type StoreChanges, settingsRequestBody } from '../sdk/rest/settings.ts'
 import { type Store, StoreHandle } from '../sdk/store.ts'
+import { type Duration, toMilliseconds } from '../sdk/support/duration.ts'
+import { LifecycleScope } from '../sdk/support/scope.ts'
 import {
   type Transacted,
   type Transaction,
@@ -30,7 +31,6 @@ import {
   transactDetailed,
 } from '../sdk/transactions/transact.ts'
 import { TransactionBuilder } from '../sdk/transactions/transaction.ts'
-import type { CallOptions, StalenessOptions } from '../sdk/types.ts'
 import { createService, type Service } from '../service/service.ts'
 import { NodeBackend } from './node-backend.ts'
 

@@ -12,23 +12,15 @@ export type { AppDescription, StoreDescription } from '../protocol/stores.ts'
 export type { GrantDescription, Me, PrincipalDescription, TokenDescription } from '../protocol/tokens.ts'
 export type { KeyAction, SkipReason } from '../protocol/undo.ts'
 export type { ClusterUsage, TokenUsage } from '../protocol/usage.ts'
-export type {
-  AppKey,
-  ChangeMemberOptions,
-  MintedToken,
-  NewGrant,
-  NewPrincipal,
-  NewStore,
-  NewToken,
-  RotatedToken,
-  RotateOptions,
-  TokenChanges,
-  UpdatedToken,
-} from './administration.ts'
-export type { AuditOptions, UsageOptions } from './audit.ts'
-export type { Cas, SwapOptions, Swapped } from './cas.ts'
 export { type Client, type ConnectOptions, connect } from './client.ts'
-export type { Duration, DurationText } from './duration.ts'
+export type { Cas, SwapOptions, Swapped } from './keys/cas.ts'
+export type { Updated, UpdateOptions, Updater } from './keys/update.ts'
+export type { Lease } from './leases/lease.ts'
+export type { RegisterOptions, Registration } from './leases/register.ts'
+export type { CampaignOptions } from './locks/campaign.ts'
+export type { Election, Leader } from './locks/election.ts'
+export type { Lock, LockOptions } from './locks/lock.ts'
+export type { Mirror, MirrorChange, MirrorOptions } from './mirror/types.ts'
 export type {
   ChangedKey,
   ChangedKeysOptions,
@@ -36,26 +28,10 @@ export type {
   HistoryChange,
   HistoryOptions,
   Version,
-} from './history-types.ts'
-export type { Lease } from './leases/lease.ts'
-export type { RegisterOptions, Registration } from './leases/register.ts'
-export type { Child, CountOptions, LevelOptions } from './levels.ts'
-export type { CampaignOptions } from './locks/campaign.ts'
-export type { Election, Leader } from './locks/election.ts'
-export type { Lock, LockOptions } from './locks/lock.ts'
-export type { Mirror, MirrorChange, MirrorOptions } from './mirror/types.ts'
-export { check, type Operation, op, type StoreName, type TransactionCondition } from './operations.ts'
-export type { OperationResult } from './results.ts'
-export type { StoreChanges, StoreSettings } from './settings.ts'
-export type { Store } from './store.ts'
-export type { Transacted, Transaction, TransactOptions } from './transactions/transact.ts'
-export type { Results, TransactionBuilder, TransactionResult } from './transactions/transaction.ts'
-export type { TokenSource } from './transport/credentials.ts'
-export type { Fetch } from './transport/exchange.ts'
-export type { Login } from './transport/login.ts'
-export type { ExpiringSecret } from './transport/secrets.ts'
-export { SchemaError, type SchemaIssue, type StandardSchema } from './typed/schema.ts'
-export type { TypedChange, TypedEntry, TypedOptions, TypedStore } from './typed/typed.ts'
+} from './model/history-types.ts'
+export type { Child, CountOptions, LevelOptions } from './model/levels.ts'
+export { check, type Operation, op, type StoreName, type TransactionCondition } from './model/operations.ts'
+export type { OperationResult } from './model/results.ts'
 export type {
   CallOptions,
   ContentOptions,
@@ -85,7 +61,37 @@ export type {
   WatchEvent,
   WatchOptions,
   WriteOptions,
-} from './types.ts'
-export type { BackupSource, RestoreOptions, RevertOptions, RevertResult, UndoCounts } from './undo/types.ts'
-export type { Updated, UpdateOptions, Updater } from './update.ts'
-export type { TypedWatchEvent } from './watch/typed-watch.ts'
+} from './model/types.ts'
+export type {
+  BackupSource,
+  RestoreOptions,
+  RevertOptions,
+  RevertResult,
+  UndoCounts,
+} from './model/undo-types.ts'
+export type {
+  AppKey,
+  ChangeMemberOptions,
+  MintedToken,
+  NewGrant,
+  NewPrincipal,
+  NewStore,
+  NewToken,
+  RotatedToken,
+  RotateOptions,
+  TokenChanges,
+  UpdatedToken,
+} from './rest/administration.ts'
+export type { AuditOptions, UsageOptions } from './rest/audit.ts'
+export type { StoreChanges, StoreSettings } from './rest/settings.ts'
+export type { Store } from './store.ts'
+export type { Duration, DurationText } from './support/duration.ts'
+export type { Transacted, Transaction, TransactOptions } from './transactions/transact.ts'
+export type { Results, TransactionBuilder, TransactionResult } from './transactions/transaction.ts'
+export type { TokenSource } from './transport/credentials.ts'
+export type { Fetch } from './transport/exchange.ts'
+export type { Login } from './transport/login.ts'
+export type { ExpiringSecret } from './transport/secrets.ts'
+export { SchemaError, type SchemaIssue, type StandardSchema } from './typed/schema.ts'
+export type { TypedChange, TypedEntry, TypedOptions, TypedStore } from './typed/typed.ts'
+export type { TypedWatchEvent } from './typed/typed-watch.ts'

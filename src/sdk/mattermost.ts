@@ -4,8 +4,8 @@
 import { type ErrorCode, isErrorCode, TrivetError } from '../protocol/errors.ts'
 import { headers as fieldNames } from '../protocol/rest.ts'
 import { checkedSecret } from '../protocol/secret.ts'
-import { type Duration, toMilliseconds } from './duration.ts'
-import { anySignal } from './runtime.ts'
+import { type Duration, toMilliseconds } from './support/duration.ts'
+import { anySignal } from './support/runtime.ts'
 import { clientHeaders, type Fetch } from './transport/exchange.ts'
 import { classifyFailure, unknownOutcomeError } from './transport/retry-rules.ts'
 

@@ -3,7 +3,7 @@
 
 import { inspect } from 'node:util'
 import { formatDuration, parseDuration } from '../protocol/duration.ts'
-import type { Duration } from '../sdk/duration.ts'
+import type { Duration } from '../sdk/support/duration.ts'
 import type { ClusterOptions, FaultKind, SimulateOptions } from './types.ts'
 
 export const faultKinds: readonly FaultKind[] = [

@@ -1,8 +1,8 @@
 // The public types of `trivet/testing`.
 
-import type { NewStore, NewToken } from '../sdk/administration.ts'
 import type { Client, ConnectOptions } from '../sdk/client.ts'
-import type { Duration } from '../sdk/duration.ts'
+import type { NewStore, NewToken } from '../sdk/rest/administration.ts'
+import type { Duration } from '../sdk/support/duration.ts'
 
 /** Each kind is named after the method of `Cluster` that injects it. */
 export type FaultKind = 'kill' | 'pause' | 'partition' | 'isolate' | 'delay' | 'loseResponse' | 'fillDisk'

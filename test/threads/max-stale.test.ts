@@ -2,8 +2,8 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { NodeBackend } from '../../src/embedded/node-backend.ts'
-import { LifecycleScope } from '../../src/sdk/scope.ts'
 import { StoreHandle } from '../../src/sdk/store.ts'
+import { LifecycleScope } from '../../src/sdk/support/scope.ts'
 import { createService } from '../../src/service/service.ts'
 import { serveOverPort } from '../support/node-over-port.ts'
 import { SimulatedCluster } from '../support/simulated-cluster.ts'

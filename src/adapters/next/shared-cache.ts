@@ -2,11 +2,11 @@
 // while the cluster is unavailable.
 
 import { Packr } from 'msgpackr'
-import { toMilliseconds } from '../../sdk/duration.ts'
-import { isTransient } from '../../sdk/failures.ts'
 import { type Duration, type Store, TrivetError } from '../../sdk/index.ts'
-import { maxStaleOf } from '../../sdk/staleness.ts'
-import { abortable } from '../../sdk/transport/sleep.ts'
+import { maxStaleOf } from '../../sdk/model/staleness.ts'
+import { toMilliseconds } from '../../sdk/support/duration.ts'
+import { isTransient } from '../../sdk/support/failures.ts'
+import { abortable } from '../../sdk/support/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
 import { expiringIn } from '../values.ts'
 import { deleteSomeKeys, isQuotaExceeded, type RevalidationDurations, TagInvalidations } from './tags.ts'

@@ -2,9 +2,9 @@
 // record, called an invalidation, which all servers and builds share. Each server keeps a copy of all
 // invalidations in memory, the mirror, and updates it with a watch.
 
-import { isTransient } from '../../sdk/failures.ts'
 import { type Store, TrivetError, type WatchEvent } from '../../sdk/index.ts'
-import { sleep } from '../../sdk/transport/sleep.ts'
+import { isTransient } from '../../sdk/support/failures.ts'
+import { sleep } from '../../sdk/support/sleep.ts'
 import { expiringIn, textOf } from '../values.ts'
 
 /**

@@ -1,8 +1,8 @@
 // Formats the difference between a key's current value and its value in the source of `trivet apply`.
 
-import { jsonType } from '../../sdk/operations.ts'
+import { jsonType } from '../../sdk/model/operations.ts'
+import type { Entry } from '../../sdk/model/types.ts'
 import { parseExactly } from '../../sdk/typed/parts.ts'
-import type { Entry } from '../../sdk/types.ts'
 import { indentedDiff } from '../history/change-text.ts'
 import type { SourceValue } from './source.ts'
 

@@ -5,7 +5,7 @@ import { Ajv, type AnySchema, type ErrorObject, type ValidateFunction } from 'aj
 import { Ajv2019 } from 'ajv/dist/2019.js'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import sourceFormats from 'ajv-formats'
-import { jsonType } from '../../sdk/operations.ts'
+import { jsonType } from '../../sdk/model/operations.ts'
 import { warn } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
 import { printable } from '../terminal-text.ts'

@@ -1,7 +1,7 @@
 // Warns about values that the store accepts, but that applications cannot use. A warning names the file or
 // key, and never the value.
 
-import { jsonOf } from '../../sdk/entry.ts'
+import { jsonOf } from '../../sdk/model/entry.ts'
 import { warn } from '../ignored-flags.ts'
 import { isRiskyName, refusalsText, variablesOf } from '../run/variables.ts'
 import { keyList } from '../terminal-text.ts'

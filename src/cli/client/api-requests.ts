@@ -5,12 +5,13 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { Me } from '../../protocol/tokens.ts'
-import { Administration } from '../../sdk/administration.ts'
-import { toMilliseconds } from '../../sdk/duration.ts'
+import { readBySchema } from '../../sdk/model/fields.ts'
+import { Administration } from '../../sdk/rest/administration.ts'
+import { toMilliseconds } from '../../sdk/support/duration.ts'
 import type { ApiRequest } from '../../sdk/transport/call.ts'
 import { buildUrl, parseEndpoints } from '../../sdk/transport/endpoints.ts'
 import { Requester } from '../../sdk/transport/requester.ts'
-import { parseResponse, readBySchema } from '../../sdk/transport/responses.ts'
+import { parseResponse } from '../../sdk/transport/responses.ts'
 import {
   classifyFailure,
   classifyResponse,

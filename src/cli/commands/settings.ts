@@ -3,7 +3,7 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
-import type { StoreChanges } from '../../sdk/settings.ts'
+import type { StoreChanges } from '../../sdk/rest/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
 import { durationArgument, formatTable } from '../client/command.ts'
 import { confirm } from '../history/report.ts'

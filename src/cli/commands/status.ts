@@ -6,7 +6,7 @@ import type { ClusterDescription, MemberDescription } from '../../protocol/clust
 import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { connectRemote } from '../../sdk/client.ts'
-import { toMilliseconds } from '../../sdk/duration.ts'
+import { toMilliseconds } from '../../sdk/support/duration.ts'
 import { formatTable } from '../client/command.ts'
 import type { ClusterAccess } from '../client/connection.ts'
 import { probeReadiness } from '../readiness-probe.ts'

@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import type { StoreDescription } from '../../protocol/stores.ts'
-import type { NewStore } from '../../sdk/administration.ts'
+import type { NewStore } from '../../sdk/rest/administration.ts'
 import { ApiClient } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'

@@ -2,7 +2,7 @@
 
 import { type Command, Option } from 'commander'
 
-import type { WatchEvent } from '../../sdk/types.ts'
+import type { WatchEvent } from '../../sdk/model/types.ts'
 import { withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collectRepeatedFlag, helpExample } from '../flags.ts'

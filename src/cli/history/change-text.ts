@@ -3,8 +3,8 @@
 
 import { isUtf8 } from 'node:buffer'
 import { structuredPatch } from 'diff'
-import type { HistoryChange, Version } from '../../sdk/history-types.ts'
-import type { Entry } from '../../sdk/types.ts'
+import type { HistoryChange, Version } from '../../sdk/model/history-types.ts'
+import type { Entry } from '../../sdk/model/types.ts'
 import { bytesText } from '../progress-bar.ts'
 import { escapeControls, printable } from '../terminal-text.ts'
 

@@ -3,9 +3,9 @@
 
 import { type Command, Option } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { AppKey } from '../../sdk/administration.ts'
 import type { Client } from '../../sdk/client.ts'
-import type { HistoryChange, Version } from '../../sdk/history-types.ts'
+import type { HistoryChange, Version } from '../../sdk/model/history-types.ts'
+import type { AppKey } from '../../sdk/rest/administration.ts'
 import type { Store } from '../../sdk/store.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'

@@ -3,7 +3,7 @@
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
 import type { Me } from '../../protocol/tokens.ts'
-import { clusterTimeAgo } from '../../sdk/transport/responses.ts'
+import { clusterTimeAgo } from '../../sdk/model/fields.ts'
 
 export const historyPointHelp =
   'a revision, a time such as 2027-01-31T12:00:00Z, or how long ago, such as 30m'

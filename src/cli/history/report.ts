@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { TrivetError } from '../../protocol/errors.ts'
 import { type KeyAction, skipDescriptions, skipReasons } from '../../protocol/undo.ts'
-import type { UndoCounts } from '../../sdk/undo/types.ts'
+import type { UndoCounts } from '../../sdk/model/undo-types.ts'
 import { keysText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
 

@@ -3,9 +3,9 @@
 
 import { type Command, Option } from 'commander'
 import type { KeyAction } from '../../protocol/undo.ts'
+import type { RevertOptions, RevertResult } from '../../sdk/model/undo-types.ts'
 import type { Store } from '../../sdk/store.ts'
 import { writtenKeyCountOf, zeroUndoCounts } from '../../sdk/undo/counts.ts'
-import type { RevertOptions, RevertResult } from '../../sdk/undo/types.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { failOnClosedPipe, helpExample, wholeNumberParser } from '../flags.ts'

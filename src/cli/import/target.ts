@@ -13,15 +13,15 @@ import {
 } from '../../protocol/quota.ts'
 import { defaultContentType, msgpackType } from '../../protocol/rest.ts'
 import type { Me } from '../../protocol/tokens.ts'
-import { pack } from '../../sdk/transport/codec.ts'
-import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
 import {
   clusterTimeOf,
   readInteger,
   readObjectList,
   readOptional,
   readString,
-} from '../../sdk/transport/responses.ts'
+} from '../../sdk/model/fields.ts'
+import { pack } from '../../sdk/transport/codec.ts'
+import { keyPath, queryString, storePath } from '../../sdk/transport/paths.ts'
 import { isMediaType, storedContentType } from '../../service/input/media-type.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import { isName } from '../../store/model/names.ts'

@@ -2,9 +2,9 @@
 // anyone who can write keys could run code through them.
 
 import { isUtf8 } from 'node:buffer'
-import { textOf } from '../../sdk/entry.ts'
 import { isLockKey } from '../../sdk/locks/lock-keys.ts'
-import type { Entry } from '../../sdk/types.ts'
+import { textOf } from '../../sdk/model/entry.ts'
+import type { Entry } from '../../sdk/model/types.ts'
 import { bytesText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
 

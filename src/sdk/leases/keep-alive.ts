@@ -2,9 +2,9 @@
 // The signal aborts before the cluster can have expired the lease or key.
 
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
-import { isProgrammingError, isTransient } from '../failures.ts'
-import { sleep } from '../transport/sleep.ts'
-import type { CallOptions } from '../types.ts'
+import type { RenewalOptions } from '../model/backend.ts'
+import { isProgrammingError, isTransient } from '../support/failures.ts'
+import { sleep } from '../support/sleep.ts'
 
 /**
  * After a renewal, the client assumes that the lease or key exists for only this fraction of the TTL. The
@@ -23,13 +23,6 @@ const hedgeDelayTtlFraction = 1 / 8
 const maxHedgeDelayMs = 2000
 /** The longest delay of `setTimeout`. A timer with a longer delay fires at once. */
 const maxTimerMs = 2 ** 31 - 1
-
-export type RenewalOptions = CallOptions & {
-  /**
-   * If a node has not responded after this many milliseconds, the renewal is also sent on another connection.
-   */
-  readonly hedgeMs?: number | undefined
-}
 
 /** How long a renewal waits for a response before it is also sent on another connection. */
 export function hedgeDelayMsOf(ttlMs: number): number {

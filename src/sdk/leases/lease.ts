@@ -1,11 +1,12 @@
 // A lease that renews itself, through REST or through the embedded node.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { type Duration, toMilliseconds } from '../duration.ts'
-import { ttlText } from '../operations.ts'
-import type { LifecycleScope } from '../scope.ts'
-import type { CallOptions } from '../types.ts'
-import { hedgeDelayMsOf, KeepAlive, type RenewalOptions } from './keep-alive.ts'
+import type { LeaseBackend } from '../model/backend.ts'
+import { ttlText } from '../model/operations.ts'
+import type { CallOptions } from '../model/types.ts'
+import { type Duration, toMilliseconds } from '../support/duration.ts'
+import type { LifecycleScope } from '../support/scope.ts'
+import { hedgeDelayMsOf, KeepAlive } from './keep-alive.ts'
 
 /**
  * Keeps keys alive while your application runs and reaches the cluster. When the lease ends, the cluster
@@ -30,13 +31,6 @@ export interface Lease extends AsyncDisposable {
    * cluster could not be reached. In that case the lease expires by itself.
    */
   revoke(): Promise<boolean>
-}
-
-export type LeaseBackend = {
-  /** Creates a lease, and resolves with its id. `ttl` is a duration such as `10s`. */
-  grant(ttl: string, options: CallOptions): Promise<string>
-  renew(id: string, options: RenewalOptions): Promise<unknown>
-  revoke(id: string, options: CallOptions): Promise<unknown>
 }
 
 /** Creates a lease, which is revoked when the scope closes. `options.signal` aborts only the creation. */

@@ -1,16 +1,16 @@
 // Keeps a key present while the application runs. The key is attached to a lease, and is written again under
 // a new lease if that lease is lost.
 
-import type { Backend } from '../backend.ts'
-import { type Duration, toMilliseconds } from '../duration.ts'
-import { isTransient } from '../failures.ts'
-import { type SetOperation, setOperation } from '../operations.ts'
-import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
-import { anySignal } from '../runtime.ts'
-import { LifecycleScope } from '../scope.ts'
-import { sleep } from '../transport/sleep.ts'
-import type { CallOptions, Value } from '../types.ts'
-import { update } from '../update.ts'
+import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../keys/recovery.ts'
+import { update } from '../keys/update.ts'
+import type { Backend } from '../model/backend.ts'
+import { type SetOperation, setOperation } from '../model/operations.ts'
+import type { CallOptions, Value } from '../model/types.ts'
+import { type Duration, toMilliseconds } from '../support/duration.ts'
+import { isTransient } from '../support/failures.ts'
+import { anySignal } from '../support/runtime.ts'
+import { LifecycleScope } from '../support/scope.ts'
+import { sleep } from '../support/sleep.ts'
 import { acquireLease, type Lease } from './lease.ts'
 
 /** `signal` aborts only the wait for the first write. */

@@ -1,14 +1,14 @@
 // Implements `Election.campaign`: acquires the election's lock, and runs the caller's function. If the lock
 // is lost before the function has finished, it acquires the lock and runs the function again.
 
-import type { Backend } from '../backend.ts'
-import { isTransient, isTrivetError } from '../failures.ts'
-import { checkOptions } from '../options.ts'
-import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../recovery.ts'
-import { anySignal } from '../runtime.ts'
-import type { LifecycleScope } from '../scope.ts'
-import { sleep } from '../transport/sleep.ts'
-import { isLockLostError } from './fence.ts'
+import { isLockLostError } from '../keys/fence.ts'
+import { type ErrorHandler, ErrorReporter, RevisionGuard } from '../keys/recovery.ts'
+import type { Backend } from '../model/backend.ts'
+import { checkOptions } from '../model/options.ts'
+import { isTransient, isTrivetError } from '../support/failures.ts'
+import { anySignal } from '../support/runtime.ts'
+import type { LifecycleScope } from '../support/scope.ts'
+import { sleep } from '../support/sleep.ts'
 import { acquireLock, type Lock, type LockOptions } from './lock.ts'
 import type { LockQueue } from './queue.ts'
 

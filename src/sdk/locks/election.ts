@@ -1,10 +1,10 @@
 // Leader election: a lock whose holder every client can read and watch.
 
-import type { Backend } from '../backend.ts'
-import { checkOptions } from '../options.ts'
-import { anySignal } from '../runtime.ts'
-import type { LifecycleScope } from '../scope.ts'
-import type { CallOptions } from '../types.ts'
+import type { Backend } from '../model/backend.ts'
+import { checkOptions } from '../model/options.ts'
+import type { CallOptions } from '../model/types.ts'
+import { anySignal } from '../support/runtime.ts'
+import type { LifecycleScope } from '../support/scope.ts'
 import { type CampaignOptions, campaign } from './campaign.ts'
 import { acquireLock, type Lock, type LockOptions } from './lock.ts'
 import { LockQueue, type TicketWithHolderValue } from './queue.ts'

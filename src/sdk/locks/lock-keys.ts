@@ -3,8 +3,8 @@
 
 import { countLimits, type KeyCount, type PrefixCount } from '../../protocol/levels.ts'
 import { lockKeyMarker } from '../../protocol/undo.ts'
-import { type CountOptions, checkLimit, limitItems } from '../levels.ts'
-import type { KeysOptions } from '../types.ts'
+import { type CountOptions, checkLimit, limitItems } from '../model/levels.ts'
+import type { KeysOptions } from '../model/types.ts'
 
 type CountKeys = (options: CountOptions) => Promise<KeyCount>
 

@@ -2,7 +2,8 @@
 // renewing.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { KeepAlive, type RenewalOptions } from '../leases/keep-alive.ts'
+import { KeepAlive } from '../leases/keep-alive.ts'
+import type { RenewalOptions } from '../model/backend.ts'
 import type { LockQueue, LockQueueTicket, PredecessorLink } from './queue.ts'
 
 /**

@@ -13,12 +13,11 @@
 // A link only saves a listing. If a link is missing, as after a crash, the client lists the tickets.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Backend } from '../backend.ts'
-import type { RenewalOptions } from '../leases/keep-alive.ts'
-import { check, checkUnicode, op, type TransactionCondition } from '../operations.ts'
-import { ForgottenReads } from '../results.ts'
-import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
-import { withoutWriteOrder } from '../write-order.ts'
+import type { Backend, RenewalOptions } from '../model/backend.ts'
+import { check, checkUnicode, op, type TransactionCondition } from '../model/operations.ts'
+import { ForgottenReads } from '../model/results.ts'
+import type { CallOptions, EntryHead, KeysOptions } from '../model/types.ts'
+import { withoutWriteOrder } from '../model/write-order.ts'
 
 /** A client's entry in the queue of a lock: its key, and the key's revision, which gives its position. */
 export type LockQueueTicket = Pick<EntryHead, 'key' | 'revision'>

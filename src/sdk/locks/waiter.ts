@@ -2,9 +2,9 @@
 // after a failure.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { isTransient } from '../failures.ts'
-import { anySignal } from '../runtime.ts'
-import { abortable, sleep } from '../transport/sleep.ts'
+import { isTransient } from '../support/failures.ts'
+import { anySignal } from '../support/runtime.ts'
+import { abortable, sleep } from '../support/sleep.ts'
 import { deleteLeftoverKey, OwnTicket } from './own-ticket.ts'
 import type { LockQueue, LockQueueTicket } from './queue.ts'
 

@@ -1,7 +1,7 @@
 // The values of a mirror. Changes are staged, and become visible together.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Entry } from '../types.ts'
+import type { Entry } from '../model/types.ts'
 import type { MirrorChange } from './types.ts'
 
 /** The approximate memory that the mirror needs for each key, in addition to the key's name and value. */

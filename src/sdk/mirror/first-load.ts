@@ -2,10 +2,10 @@
 // as it needs.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { type Duration, toMilliseconds } from '../duration.ts'
-import { isTransient } from '../failures.ts'
-import type { ErrorReporter } from '../recovery.ts'
-import { withResolvers } from '../runtime.ts'
+import type { ErrorReporter } from '../keys/recovery.ts'
+import { type Duration, toMilliseconds } from '../support/duration.ts'
+import { isTransient } from '../support/failures.ts'
+import { withResolvers } from '../support/runtime.ts'
 
 /**
  * A load counts as stalled if it makes no progress for this time plus the client's timeout. A watch gives up

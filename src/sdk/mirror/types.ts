@@ -1,7 +1,7 @@
 // The public types of a mirror.
 
-import type { Duration } from '../duration.ts'
-import type { CallOptions } from '../types.ts'
+import type { CallOptions } from '../model/types.ts'
+import type { Duration } from '../support/duration.ts'
 
 /** `signal` ends the wait for the first load. It does not close the mirror afterwards. */
 export type MirrorOptions = CallOptions & {

@@ -2,10 +2,10 @@
 // silently use the store of the same name in this cluster.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Backend, BackendClient } from '../backend.ts'
-import { isTrivetError } from '../failures.ts'
-import { storeHandleByOperation } from '../operations.ts'
-import type { CallOptions } from '../types.ts'
+import type { Backend, BackendClient } from '../model/backend.ts'
+import { storeHandleByOperation } from '../model/operations.ts'
+import type { CallOptions } from '../model/types.ts'
+import { isTrivetError } from '../support/failures.ts'
 
 /** The backend of each store handle. */
 export const backendByStoreHandle = new WeakMap<object, Backend>()

@@ -2,21 +2,21 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import type { Backend } from '../backend.ts'
-import { keyId } from '../conflicts.ts'
-import { withValueReaders } from '../entry.ts'
+import type { Backend } from '../model/backend.ts'
+import { withValueReaders } from '../model/entry.ts'
 import {
   check,
   type DeleteOperation,
   type GetOperation,
   type IncrementOperation,
+  keyId,
   type SetOperation,
   type TransactionCondition,
-} from '../operations.ts'
-import type { EntryWithoutReaders } from '../results.ts'
-import { abortable } from '../transport/sleep.ts'
-import type { CallOptions, Entry } from '../types.ts'
-import { withContenderWriteOrder } from '../write-order.ts'
+} from '../model/operations.ts'
+import type { EntryWithoutReaders } from '../model/results.ts'
+import type { CallOptions, Entry } from '../model/types.ts'
+import { withContenderWriteOrder } from '../model/write-order.ts'
+import { abortable } from '../support/sleep.ts'
 import { requireSameCluster } from './same-cluster.ts'
 
 /** Entries of one revision, by `keyId`. */

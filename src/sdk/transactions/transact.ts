@@ -3,24 +3,25 @@
 // So all reads and writes are valid at the point of the commit.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Backend } from '../backend.ts'
-import { type AttemptOutcome, keyId, type RetryOptions, retryConflicts } from '../conflicts.ts'
-import { type FenceOptions, fenceConditionsOf, requireLockStillHeld } from '../locks/fence.ts'
+import { type AttemptOutcome, type RetryOptions, retryConflicts } from '../keys/conflicts.ts'
+import { type FenceOptions, fenceConditionsOf, requireLockStillHeld } from '../keys/fence.ts'
+import type { Backend } from '../model/backend.ts'
 import {
   fullKey,
   type GetOperation,
   isTypedStore,
+  keyId,
   op,
   requireList,
   type StoreName,
   underlyingStoreOf,
-} from '../operations.ts'
-import type { LifecycleScope } from '../scope.ts'
-import { abortable } from '../transport/sleep.ts'
+} from '../model/operations.ts'
+import type { Bytes, ContentOptions, Entry, Value } from '../model/types.ts'
+import type { LifecycleScope } from '../support/scope.ts'
+import { abortable } from '../support/sleep.ts'
 import type { ValuePartSnapshot } from '../typed/parts.ts'
 import { ValueRewriter } from '../typed/rewriter.ts'
 import type { TypedBinding, TypedEntry, TypedStore } from '../typed/typed.ts'
-import type { Bytes, ContentOptions, Entry, Value } from '../types.ts'
 import { prefetchAtOneRevision, TransactionAttempt } from './transact-attempt.ts'
 
 export type TransactOptions = RetryOptions & FenceOptions

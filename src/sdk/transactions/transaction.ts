@@ -2,12 +2,12 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import type { Backend } from '../backend.ts'
-import { withValueReaders } from '../entry.ts'
-import type { Operation, TransactionCondition } from '../operations.ts'
-import { checkOptions } from '../options.ts'
-import type { OperationResult, TransactionOutcome } from '../results.ts'
-import type { WriteOptions } from '../types.ts'
+import type { Backend } from '../model/backend.ts'
+import { withValueReaders } from '../model/entry.ts'
+import type { Operation, TransactionCondition } from '../model/operations.ts'
+import { checkOptions } from '../model/options.ts'
+import type { OperationResult, TransactionOutcome } from '../model/results.ts'
+import type { WriteOptions } from '../model/types.ts'
 import { requireSameCluster } from './same-cluster.ts'
 
 /** The results of the operations, in order. */

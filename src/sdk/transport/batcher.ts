@@ -4,7 +4,7 @@
 // (`write-order.ts`).
 
 import { msgpackType, operationLimits } from '../../protocol/rest.ts'
-import type { PlaceInWriteOrder } from '../write-order.ts'
+import type { PlaceInWriteOrder } from '../model/write-order.ts'
 import {
   type Attempt,
   attemptOfPreviousWrite,

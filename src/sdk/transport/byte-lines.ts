@@ -1,7 +1,7 @@
 // Splits a body into lines as it arrives, and lines into server-sent events.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { withResolvers } from '../runtime.ts'
+import { withResolvers } from '../support/runtime.ts'
 
 export type BodyStream = ReadableStream<Uint8Array<ArrayBuffer>>
 

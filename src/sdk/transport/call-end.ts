@@ -1,7 +1,7 @@
 // Ends a call, and chooses the error that the call rejects with.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { WriteOrderWait } from '../write-order.ts'
+import { WriteOrderWait } from '../model/write-order.ts'
 import { Attempt, type Call } from './call.ts'
 import { type HttpResponse, unknownOutcomeError } from './retry-rules.ts'
 

@@ -4,7 +4,7 @@
 import type { Attributes } from '@opentelemetry/api'
 import { TrivetError } from '../../protocol/errors.ts'
 import { spanKinds, type TracedSpan, Tracing } from '../../runtime/tracing.ts'
-import type { SingleOperation } from '../operations.ts'
+import type { SingleOperation } from '../model/operations.ts'
 
 type TracedRequest =
   | { readonly operation: SingleOperation }

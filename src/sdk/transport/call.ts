@@ -3,15 +3,15 @@
 // would cost more CPU time than anything else.
 
 import type { TrivetError } from '../../protocol/errors.ts'
-import type { SingleOperation } from '../operations.ts'
-import type { PlaceInWriteOrder, WriteOrdering, WriteOrderWait, WriteTarget } from '../write-order.ts'
+import type { SingleOperation } from '../model/operations.ts'
+import type { PlaceInWriteOrder, WriteOrdering, WriteOrderWait, WriteTarget } from '../model/write-order.ts'
+import type { TimeoutHandler, Timeouts } from '../support/timeouts.ts'
 import type { CallSpan } from './call-span.ts'
 import type { Credential } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
 import type { HttpResponse, RequestEffect } from './retry-rules.ts'
 import type { WriteId } from './session.ts'
 import type { HttpRequest, SharedRequest } from './shared-request.ts'
-import type { TimeoutHandler, Timeouts } from './timeouts.ts'
 
 /** How many attempts of a call may be in flight at a time. */
 export const maxOpenAttempts = 4

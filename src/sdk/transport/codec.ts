@@ -5,8 +5,8 @@
 // bundle.
 
 import { Unpackr } from 'msgpackr/unpack'
-import { isInstance } from '../runtime.ts'
-import type { Bytes } from '../types.ts'
+import type { Bytes } from '../model/types.ts'
+import { isInstance } from '../support/runtime.ts'
 
 const unpacker = new Unpackr({ useRecords: false, int64AsType: 'bigint' })
 

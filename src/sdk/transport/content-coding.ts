@@ -1,7 +1,7 @@
 // Handles response bodies that a proxy has compressed, although the request forbade compression. The SDK
 // decodes or refuses such a body, and never returns the compressed bytes as a value.
 
-import { isBrowser } from '../runtime.ts'
+import { isBrowser } from '../support/runtime.ts'
 import type { BodyStream } from './byte-lines.ts'
 
 type ResponseHeaders = Pick<Headers, 'get'>

@@ -3,10 +3,10 @@
 // sessions only if their secrets are equal.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { withResolvers } from '../runtime.ts'
+import { withResolvers } from '../support/runtime.ts'
+import { abortable } from '../support/sleep.ts'
 import { SecretSource, type TokenFunction } from './secrets.ts'
 import type { WaitLimits, WriteIdSource } from './session.ts'
-import { abortable } from './sleep.ts'
 
 /**
  * A token's secret, or a function that returns the secret. A function that returns a text runs for every

@@ -2,7 +2,7 @@
 // endpoint fails.
 
 import type { ClusterDescription } from '../../protocol/cluster.ts'
-import { hasIsolatedRequests, unref } from '../runtime.ts'
+import { hasIsolatedRequests, unref } from '../support/runtime.ts'
 
 const refreshIntervalMs = 10_000
 const minRefreshIntervalMs = 500

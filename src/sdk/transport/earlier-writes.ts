@@ -1,10 +1,10 @@
 // Makes a write wait for the earlier writes of its keys, or adds it to their batch (`safety.md`, rule 18).
 // `write-order.ts` determines the earlier writes.
 
-import { type PlaceInWriteOrder, WriteOrderWait, writeOrderTimeoutError } from '../write-order.ts'
+import { type PlaceInWriteOrder, WriteOrderWait, writeOrderTimeoutError } from '../model/write-order.ts'
+import type { Timeouts } from '../support/timeouts.ts'
 import { canShareRequest } from './batcher.ts'
 import { attemptOfPreviousWrite, type Call, callAtWriteOrderPlace, maxOpenAttempts } from './call.ts'
-import type { Timeouts } from './timeouts.ts'
 
 /** The methods of the `Requester` that a waiting write needs. */
 export type CallDispatcher = {

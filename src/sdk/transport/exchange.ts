@@ -1,7 +1,7 @@
 // The interface for one HTTP request and its response, and its implementation with `fetch`, which every
 // runtime has.
 
-import { isBrowser } from '../runtime.ts'
+import { isBrowser } from '../support/runtime.ts'
 import { checkDecodedByFetch } from './content-coding.ts'
 
 /** The part of `fetch` that the client uses. */

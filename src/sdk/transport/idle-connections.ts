@@ -5,7 +5,7 @@
 // The SDK never closes a connection that has carried a request of the application, because that connection
 // may still be in use, as for a WebSocket or a tunnel.
 
-import { unref } from '../runtime.ts'
+import { unref } from '../support/runtime.ts'
 import { userAgent } from './exchange.ts'
 
 // The parts of Node that this file uses. They are declared here, because the SDK is also compiled without

@@ -1,21 +1,11 @@
 // Builds the paths and queries of requests. Detects names and keys that `fetch` or a proxy would change.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { checkStoreName } from '../model/operations.ts'
 
 /** The path of a store's routes. Throws `invalid-request` for a name that no store can have. */
 export function storePath(store: string): string {
   return `/v1/stores/${checkStoreName(store)}`
-}
-
-export function checkStoreName(store: string): string {
-  if (typeof store !== 'string' || !/^[a-z][a-z0-9]*([-_][a-z0-9]+)*$/.test(store) || store.length > 63) {
-    throw new TrivetError(
-      'invalid-request',
-      `A store name must consist of lower-case letters, digits and single - or _ between them, at most 63 characters; it is ${JSON.stringify(store)}`,
-      { field: 'store' },
-    )
-  }
-  return store
 }
 
 /**

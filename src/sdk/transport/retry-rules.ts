@@ -3,8 +3,8 @@
 
 import { type ErrorCode, isErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
-import { isProgrammingError, nodeRevisionByError } from '../failures.ts'
-import { isBrowser, isInstance } from '../runtime.ts'
+import { isProgrammingError, nodeRevisionByError } from '../support/failures.ts'
+import { isBrowser, isInstance } from '../support/runtime.ts'
 import { UnknownCodingError } from './content-coding.ts'
 import type { ResponseHeaders } from './exchange.ts'
 

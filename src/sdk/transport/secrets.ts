@@ -1,7 +1,7 @@
 // Calls the application's token function. If the function returns an `ExpiringSecret`, that secret is cached
 // for all calls, and is renewed before it expires.
 
-import { hasIsolatedRequests, oncePerTick } from '../runtime.ts'
+import { hasIsolatedRequests, oncePerTick } from '../support/runtime.ts'
 
 /**
  * A secret for all calls of a client, as a login or `mintToken` returns it. Without `expires`, the client

@@ -3,7 +3,7 @@
 
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
-import { anySignal } from '../runtime.ts'
+import { anySignal } from '../support/runtime.ts'
 import { checkDecodedByFetch } from './content-coding.ts'
 import { buildUrl, type Endpoints } from './endpoints.ts'
 import {

@@ -3,8 +3,8 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
-import { oncePerTick } from '../runtime.ts'
-import { abortable } from './sleep.ts'
+import { oncePerTick } from '../support/runtime.ts'
+import { abortable } from '../support/sleep.ts'
 
 /**
  * The most writes of one session that may be in flight, because the server remembers only this many outcomes

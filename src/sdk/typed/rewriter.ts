@@ -12,7 +12,7 @@
 // The last two are guesses, because a schema that renames a field looks the same. So the schema validates
 // each candidate JSON, and a guess is kept only if the caller's changes survive it.
 
-import { jsonText } from '../operations.ts'
+import { jsonText } from '../model/operations.ts'
 import {
   type ComparableJson,
   comparableJsonOf,

@@ -5,15 +5,16 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Deleted, Written } from '../../protocol/keys.ts'
 import type { KeyCount } from '../../protocol/levels.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from '../history-types.ts'
+import { boundsOf } from '../keys/many-keys.ts'
+import type { KeyUpdate, Updated, UpdateOptions, Updater } from '../keys/update.ts'
 import type { RegisterOptions, Registration } from '../leases/register.ts'
-import type { CountOptions } from '../levels.ts'
 import { countWithoutLocks, isLockKey, listWithoutLocks } from '../locks/lock-keys.ts'
-import { boundsOf } from '../many-keys.ts'
 import type { MirrorView } from '../mirror/mirror.ts'
 import type { Mirror, MirrorOptions } from '../mirror/types.ts'
-import { checkUnicode, jsonText, jsonType, requireList, withJsonContentType } from '../operations.ts'
-import { checkOptions } from '../options.ts'
+import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from '../model/history-types.ts'
+import type { CountOptions } from '../model/levels.ts'
+import { checkUnicode, jsonText, jsonType, requireList, withJsonContentType } from '../model/operations.ts'
+import { checkOptions } from '../model/options.ts'
 import type {
   DeleteManyOptions,
   DeleteOptions,
@@ -32,10 +33,8 @@ import type {
   TouchOptions,
   Value,
   WatchOptions,
-} from '../types.ts'
-import type { KeyUpdate, Updated, UpdateOptions, Updater } from '../update.ts'
-import { type TypedWatchEvent, typedWatch } from '../watch/typed-watch.ts'
-import { type PlaceInWriteOrder, runInWriteOrder, withReservedPlace } from '../write-order.ts'
+} from '../model/types.ts'
+import { type PlaceInWriteOrder, runInWriteOrder, withReservedPlace } from '../model/write-order.ts'
 import { ValueRewriter } from './rewriter.ts'
 import {
   decodeAndValidate,
@@ -44,6 +43,7 @@ import {
   unreadableValueError,
   validateOrThrow,
 } from './schema.ts'
+import { type TypedWatchEvent, typedWatch } from './typed-watch.ts'
 
 export type TypedOptions = {
   /** Added before every key. The keys that methods return do not include it. */

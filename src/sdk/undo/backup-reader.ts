@@ -2,9 +2,9 @@
 
 import { corruptBackupError, decodeFrames, decodeRows, isCount, parseFrame } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { isInstance } from '../runtime.ts'
-import type { CallOptions } from '../types.ts'
-import type { BackupKey, BackupSource } from './types.ts'
+import type { CallOptions } from '../model/types.ts'
+import type { BackupKey, BackupSource } from '../model/undo-types.ts'
+import { isInstance } from '../support/runtime.ts'
 
 type KeySelection = CallOptions & { readonly from: string; readonly prefix: string }
 

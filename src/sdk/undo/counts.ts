@@ -1,7 +1,7 @@
 // Adds up the pages of a revert or a partial restore.
 
 import type { UndoPage } from '../../protocol/undo.ts'
-import type { UndoCounts } from './types.ts'
+import type { UndoCounts } from '../model/undo-types.ts'
 
 export const zeroUndoCounts: UndoCounts = {
   created: 0,

@@ -2,11 +2,10 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { checkUnicode } from '../operations.ts'
-import { checkStoreName } from '../transport/paths.ts'
+import { checkStoreName, checkUnicode } from '../model/operations.ts'
+import type { BackupKey, BackupSource, RestoreOptions, UndoBackend, UndoCounts } from '../model/undo-types.ts'
 import { readBackup } from './backup-reader.ts'
 import { addPageToCounts, writtenKeyCountOf, zeroUndoCounts } from './counts.ts'
-import type { BackupKey, BackupSource, RestoreOptions, UndoBackend, UndoCounts } from './types.ts'
 
 export async function restore(
   backend: UndoBackend,

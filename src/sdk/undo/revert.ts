@@ -1,10 +1,11 @@
 // Runs a revert page by page. The node decides and writes, so no value travels to the client.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { formatPoint, resolvePoint } from '../history.ts'
-import { checkUnicode } from '../operations.ts'
+import { resolvePoint } from '../keys/history.ts'
+import { checkUnicode } from '../model/operations.ts'
+import { formatPoint } from '../model/options.ts'
+import type { RevertOptions, RevertResult, UndoBackend } from '../model/undo-types.ts'
 import { addPageToCounts, zeroUndoCounts } from './counts.ts'
-import type { RevertOptions, RevertResult, UndoBackend } from './types.ts'
 
 export async function revert(
   backend: UndoBackend,

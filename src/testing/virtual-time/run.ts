@@ -3,7 +3,7 @@
 
 import { formatDuration } from '../../protocol/duration.ts'
 import { connect } from '../../sdk/client.ts'
-import { type Duration, toMilliseconds } from '../../sdk/duration.ts'
+import { type Duration, toMilliseconds } from '../../sdk/support/duration.ts'
 import { MemoryCluster } from '../cluster/memory-cluster.ts'
 import { restProtocol } from '../cluster/protocols.ts'
 import { createControls } from '../controls.ts'

@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { variablesOf } from '../../../src/cli/run/variables.ts'
-import { withValueReaders } from '../../../src/sdk/entry.ts'
+import { withValueReaders } from '../../../src/sdk/model/entry.ts'
 
 function variables(
   values: Record<string, string | Buffer>,

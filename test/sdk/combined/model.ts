@@ -2,8 +2,8 @@
 // against these states.
 
 import { isDeepStrictEqual } from 'node:util'
-import type { HistoryChange } from '../../../src/sdk/history-types.ts'
 import type { Entry } from '../../../src/sdk/index.ts'
+import type { HistoryChange } from '../../../src/sdk/model/history-types.ts'
 
 /** The texts of the keys of one pair, without the pair's prefix. */
 export type Keys = ReadonlyMap<string, string>

@@ -2,8 +2,8 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { TrivetError } from '../../../src/sdk/index.ts'
+import { ErrorReporter } from '../../../src/sdk/keys/recovery.ts'
 import { FirstLoadMonitor } from '../../../src/sdk/mirror/first-load.ts'
-import { ErrorReporter } from '../../../src/sdk/recovery.ts'
 
 it('a mirror retries its initial load after a timeout only if its own process was too busy to read the response', () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })

@@ -2,7 +2,7 @@
 
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
-import { op, withConditions } from '../../../src/sdk/operations.ts'
+import { op, withConditions } from '../../../src/sdk/model/operations.ts'
 import { pack, packBatch, unpack } from '../../../src/sdk/transport/codec.ts'
 
 type Operations = Parameters<typeof packBatch>[0]

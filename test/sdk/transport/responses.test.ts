@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import * as Type from '../../../src/protocol/json-schema.ts'
-import { readBySchema, readDate } from '../../../src/sdk/transport/responses.ts'
+import { readBySchema, readDate } from '../../../src/sdk/model/fields.ts'
 
 const Row = Type.Object({ kind: Type.Enum(['a', 'b']), time: Type.Optional(Type.String()) })
 

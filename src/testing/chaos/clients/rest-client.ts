@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../../protocol/errors.ts'
 import { type Client, check, connect, op, type Store, type TransactionCondition } from '../../../sdk/index.ts'
-import type { DeleteOperation, GetOperation, SetOperation } from '../../../sdk/operations.ts'
+import type { DeleteOperation, GetOperation, SetOperation } from '../../../sdk/model/operations.ts'
 import type {
   KeyResult,
   Operation,

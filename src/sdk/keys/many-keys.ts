@@ -1,0 +1,302 @@
+// Executes calls on many keys: as one transaction, or with `atomic: false` key by key, which allows any
+// number of keys.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { RangeDeleted } from '../../protocol/keys.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import type { Backend } from '../model/backend.ts'
+import {
+  checkUnicode,
+  type DeleteOperation,
+  type ExistsOperation,
+  type GetOperation,
+  hasExpiry,
+  isWrite,
+  type KeyBounds,
+  op,
+  requireList,
+  type SetOperation,
+  setOperation,
+} from '../model/operations.ts'
+import { checkOptions } from '../model/options.ts'
+import type { EntryWithoutReaders, OperationResult } from '../model/results.ts'
+import type {
+  CallOptions,
+  ContentOptions,
+  DeleteManyOptions,
+  DeleteRangeOptions,
+  NewEntry,
+  Range,
+  ReadOptions,
+  Value,
+} from '../model/types.ts'
+import {
+  type PlaceInWriteOrder,
+  runInWriteOrder,
+  type WriteOrderOptions,
+  writeOrderOption,
+  writeTargetOf,
+} from '../model/write-order.ts'
+
+export type MultiKeyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
+
+/** `revision` is the highest revision of the writes, or 0 if there was no write. */
+export type MultiKeyResult = {
+  readonly revision: number
+  readonly results: readonly OperationResult<EntryWithoutReaders>[]
+}
+
+/**
+ * The most bytes of values that a non-atomic call sends at a time. Each operation must end within the
+ * client's timeout, so it must not wait behind too much other data.
+ */
+const maxGroupBytes = 8 * 1024 * 1024
+
+/** Executes the operations as one transaction, unless `atomic` is false. */
+export async function executeMany(
+  backend: Backend,
+  operations: readonly MultiKeyOperation[],
+  options: DeleteManyOptions & ReadOptions,
+): Promise<MultiKeyResult> {
+  // A read with `at` needs no transaction. All its keys are read at the same past point anyway, and the past
+  // does not change.
+  const execute = isAtomic(options) && options.at === undefined ? executeAtomically : executeSeparately
+  return execute(backend, operations, options)
+}
+
+function isAtomic({ atomic = true, idempotencyKey }: DeleteManyOptions): boolean {
+  if (atomic || idempotencyKey === undefined) return atomic
+  throw new TrivetError('invalid-request', 'idempotencyKey and atomic: false must not be used together', {
+    field: 'idempotencyKey',
+  })
+}
+
+type KeyValuePair = readonly [key: string, value: Value]
+
+/** Builds the operations of `setMany`. An entry's own expiry and content type override the defaults. */
+export function setOperations(
+  store: string,
+  entries: Iterable<NewEntry | KeyValuePair>,
+  defaults: ContentOptions,
+): SetOperation[] {
+  return Array.from(requireList(entries, 'entries'), (entry) => {
+    if (isKeyValuePair(entry)) return setOperation(store, entry[0], entry[1], defaults)
+    checkOptions('an entry of setMany', entry)
+    const { ttl, expires, lease } = hasExpiry(entry) ? entry : defaults
+    const contentType = entry.contentType ?? defaults.contentType
+    return setOperation(store, entry.key, entry.value, { ttl, expires, lease, contentType })
+  })
+}
+
+function isKeyValuePair(entry: NewEntry | KeyValuePair): entry is KeyValuePair {
+  return Array.isArray(entry)
+}
+
+/**
+ * Executes each operation as a call of its own, one group of operations after the other. Operations on the
+ * same key keep their order. Rejects with the first error, after all sent operations have ended. The
+ * operations before the failed one have then taken effect, and some later operations may have too.
+ */
+async function executeSeparately(
+  backend: Backend,
+  operations: readonly MultiKeyOperation[],
+  options: WriteOrderOptions,
+): Promise<MultiKeyResult> {
+  const groups = [...splitIntoGroups(operations)]
+  const writeOrderPlaces = groups.length > 1 ? reserveOrderPlaces(backend, groups, options) : []
+  let revision = 0
+  const results: OperationResult<EntryWithoutReaders>[] = []
+  try {
+    for (const [index, group] of groups.entries()) {
+      // Starts all operations of the group at once, so that the backend can combine them into batch requests
+      // (`batcher.ts`).
+      const runGroup = (orderedOptions: CallOptions) =>
+        Promise.allSettled(group.map((operation) => backend.run(operation, orderedOptions)))
+      const writeOrderPlace = writeOrderPlaces[index]
+      for (const outcome of await (writeOrderPlace === undefined
+        ? runGroup(options)
+        : runInWriteOrder(writeOrderPlace, options, runGroup))) {
+        if (outcome.status === 'rejected') throw outcome.reason
+        revision = Math.max(revision, outcome.value.revision)
+        results.push(outcome.value)
+      }
+    }
+  } finally {
+    for (const writeOrderPlace of writeOrderPlaces) writeOrderPlace.leave()
+  }
+  return { revision, results }
+}
+
+/**
+ * Reserves a place in the client's order of writes for every group, before the first group is sent. Otherwise
+ * a later call could write a key before a group that is still waiting to be sent.
+ */
+function reserveOrderPlaces(
+  backend: Backend,
+  groups: readonly (readonly MultiKeyOperation[])[],
+  options: WriteOrderOptions,
+): PlaceInWriteOrder[] {
+  const order = options[writeOrderOption] ?? backend.client.writeOrder
+  return groups.map((group) =>
+    order.enter(group.filter(isWrite).map((operation) => writeTargetOf(operation, { isUnbatchable: true }))),
+  )
+}
+
+/**
+ * Executes all operations or none. Rejects with `invalid-request` when there are more than a transaction may
+ * have.
+ */
+async function executeAtomically(
+  backend: Backend,
+  operations: readonly MultiKeyOperation[],
+  options: CallOptions,
+): Promise<MultiKeyResult> {
+  const { operations: limit } = operationLimits
+  if (operations.length <= limit) {
+    return backend.transact({ conditions: [], onSuccess: operations, onFailure: [] }, options)
+  }
+  throw new TrivetError(
+    'invalid-request',
+    `An atomic call must have at most ${limit} keys; pass { atomic: false } for more`,
+    { field: 'operations', limit, actual: operations.length },
+  )
+}
+
+/**
+ * See `Store.deleteRange`. Options such as `dryRun` are also accepted inside `range`, because `revert` and
+ * the listings take their range and their options in one object, and users expect the same here.
+ */
+export async function deleteRange(
+  backend: Backend,
+  store: string,
+  range: Range & DeleteRangeOptions,
+  options: DeleteRangeOptions,
+): Promise<RangeDeleted> {
+  if (typeof range === 'object') checkOptions('the range of deleteRange', range)
+  checkOptions('deleteRange', options)
+  const bounds = boundsOf(range)
+  const { signal = range.signal, idempotencyKey = range.idempotencyKey, atomic = range.atomic } = options
+  if (range.dryRun || options.dryRun) {
+    const { revision, count } = await backend.count(store, { ...bounds, signal })
+    return { revision, deleted: count }
+  }
+  if (isAtomic({ atomic, idempotencyKey }))
+    return backend.deleteRange(store, bounds, { signal, idempotencyKey })
+  const writeOrderPlace = backend.client.writeOrder.enter([{ type: 'range', store, bounds }])
+  return runInWriteOrder(writeOrderPlace, { signal }, (orderedOptions) =>
+    deleteRangeNonAtomic(backend, { store, ...bounds }, orderedOptions),
+  )
+}
+
+/** Throws `invalid-request` for a range without a bound, unless it has `all`. */
+export function boundsOf(range: Range): KeyBounds {
+  if (typeof range !== 'object' || range === null) {
+    throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
+      field: 'prefix',
+    })
+  }
+  // Null counts as no bound, because callers without TypeScript may pass it.
+  const bounds = {
+    prefix: checkUnicode(range.prefix ?? '', 'prefix'),
+    start: checkUnicode(range.start ?? '', 'start'),
+    end: checkUnicode(range.end ?? '', 'end'),
+  }
+  if (Object.values(bounds).some((bound) => bound !== '') || range.all === true) return bounds
+  throw new TrivetError(
+    'invalid-request',
+    'A range must have a prefix, start or end; pass { all: true } to delete every key',
+    { field: 'prefix' },
+  )
+}
+
+/** The most keys that one range delete may remove, unless the node's refusal names another limit. */
+const defaultMaxRangeKeys = 100_000
+
+/**
+ * Deletes a range in one request if possible. If the range has too many keys for that, it is split into
+ * smaller ranges, each of which leaves its own entry in the audit log. Keys that are written meanwhile may
+ * stay.
+ */
+export async function deleteRangeNonAtomic(
+  backend: Backend,
+  { store, ...bounds }: { readonly store: string } & KeyBounds,
+  options: CallOptions,
+): Promise<RangeDeleted> {
+  let keysPerPart: number
+  try {
+    return await backend.deleteRange(store, bounds, options)
+  } catch (error) {
+    if (!(error instanceof TrivetError)) throw error
+    // Falls back to deleting key by key if the cluster has a node of 0.1.0, which refuses `start` and `end`.
+    if ((bounds.start !== '' || bounds.end !== '') && ['invalid-request', 'not-ready'].includes(error.code))
+      return deleteKeyByKey(backend, store, { ...bounds, ...options })
+    if (error.code !== 'range-too-large') throw error
+    // Each part gets only half as many keys as one range delete may remove. So the part stays within the
+    // limit even if other clients add keys to it meanwhile.
+    keysPerPart = Math.ceil((error.limit ?? defaultMaxRangeKeys) / 2)
+  }
+  const partStartKeys: string[] = []
+  let listedKeyCount = 0
+  for await (const { key } of backend.list(store, { ...bounds, values: false, ...options })) {
+    if (listedKeyCount % keysPerPart === 0) partStartKeys.push(key)
+    listedKeyCount += 1
+  }
+  // The node has refused the range as too large, but the listing has found too few keys to split it, because
+  // keys were deleted or have expired. The same range delete might be refused again without end, so the keys
+  // are deleted one by one.
+  if (partStartKeys.length <= 1) return deleteKeyByKey(backend, store, { ...bounds, ...options })
+  let revision = 0
+  let deletedCount = 0
+  for (const [index, start] of partStartKeys.entries()) {
+    const deleteResult = await deleteRangeNonAtomic(
+      backend,
+      { store, ...bounds, start, end: partStartKeys[index + 1] ?? bounds.end },
+      options,
+    )
+    revision = Math.max(revision, deleteResult.revision)
+    deletedCount += deleteResult.deleted
+  }
+  return { revision, deleted: deletedCount }
+}
+
+/** Lists the keys and deletes them one by one. Keys that are written meanwhile may stay. */
+async function deleteKeyByKey(
+  backend: Backend,
+  store: string,
+  { prefix, start, end, ...options }: KeyBounds & CallOptions,
+): Promise<RangeDeleted> {
+  let revision = 0
+  let deletedCount = 0
+  let group: DeleteOperation[] = []
+  const deleteGroup = async () => {
+    const deleteResult = await executeSeparately(backend, group, options)
+    revision = Math.max(revision, deleteResult.revision)
+    deletedCount += deleteResult.results.filter((result) => result.op === 'delete' && result.deleted).length
+    group = []
+  }
+  for await (const { key } of backend.list(store, { prefix, start, end, values: false, ...options })) {
+    group.push(op.delete(store, key))
+    if (group.length === operationLimits.operations) await deleteGroup()
+  }
+  await deleteGroup()
+  return { revision, deleted: deletedCount }
+}
+
+function* splitIntoGroups(operations: readonly MultiKeyOperation[]): Generator<readonly MultiKeyOperation[]> {
+  let group: MultiKeyOperation[] = []
+  let groupBytes = 0
+  for (const operation of operations) {
+    const valueBytes = operation.op === 'set' ? operation.value.length : 0
+    if (
+      group.length === operationLimits.operations ||
+      (group.length > 0 && groupBytes + valueBytes > maxGroupBytes)
+    ) {
+      yield group
+      group = []
+      groupBytes = 0
+    }
+    group.push(operation)
+    groupBytes += valueBytes
+  }
+  if (group.length > 0) yield group
+}

@@ -1,0 +1,124 @@
+// The interface that executes the calls of a store handle. It has two implementations with the same results:
+// a cluster behind REST, and the embedded node in this process.
+
+import type { HistoryParameters } from '../../protocol/history.ts'
+import type { RangeDeleted } from '../../protocol/keys.ts'
+import type { KeyCount } from '../../protocol/levels.ts'
+import type { ResponseFields } from './fields.ts'
+import type { Child, CountOptions, LevelOptions } from './levels.ts'
+import type { KeyBounds, SingleOperation } from './operations.ts'
+import type { ListedEntry, SingleResult, TransactionOutcome, TransactionRequest } from './results.ts'
+import type {
+  CallOptions,
+  KeysOptions,
+  ListOptions,
+  Page,
+  ReadOptions,
+  StalenessOptions,
+  WatchEvent,
+  WatchOptions,
+  WriteOptions,
+} from './types.ts'
+import type { UndoBackend } from './undo-types.ts'
+import type { WriteOrdering } from './write-order.ts'
+
+/**
+ * The options of a listing. A backend may yield more than `limit` keys, so the caller must stop reading at
+ * the limit.
+ */
+export type ListQuery = KeysOptions & { readonly values: boolean }
+
+export type PageQuery = Omit<ListOptions, 'limit' | 'cursor'> & {
+  readonly limit: number
+  readonly cursor: string | undefined
+}
+
+export type HistoryRequest = {
+  readonly type: 'changes' | 'changedKeys' | 'purge'
+  readonly store: string
+  readonly parameters: HistoryParameters
+}
+
+/**
+ * Makes a watch reopen its stream, in order to learn the current revision without waiting for the next
+ * periodic `progress` event. The new stream at once sends a `progress` event that covers all acknowledged
+ * writes. Does nothing while the watch is still catching up.
+ */
+export type RefreshWatch = () => void
+
+/** The client or embedded node that a backend belongs to. All backends of one client share this object. */
+export type BackendClient = {
+  /** The endpoints that were passed to `connect`. Empty for an embedded node. */
+  readonly givenEndpoints: readonly string[]
+  /** How long a call may take, in milliseconds. */
+  readonly callTimeoutMs: number
+  /** True if the secret comes from a function or a login, so the next request may have another secret. */
+  readonly hasTokenFunction: boolean
+  /**
+   * Keeps the client's writes of each key in the order of their calls. The internal option `writeOrderOption`
+   * replaces this ordering for one write.
+   */
+  readonly writeOrder: WriteOrdering
+}
+
+/**
+ * Executes the calls of a store handle. Every call rejects with a `TrivetError` or with the signal's reason.
+ * The store handle has already validated the arguments.
+ */
+export interface Backend {
+  readonly client: BackendClient
+  readonly undo: UndoBackend
+  readonly leases: LeaseBackend
+  /** Executes one operation. A get of a missing key has no `entry`. Writes ignore the read options. */
+  run<O extends SingleOperation>(
+    operation: O,
+    options: ReadOptions & WriteOptions & RenewalOptions,
+  ): Promise<SingleResult<O>>
+  deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted>
+  /** `maxStale` applies only to a transaction without writes. */
+  transact(
+    transaction: TransactionRequest,
+    options: WriteOptions & StalenessOptions,
+  ): Promise<TransactionOutcome>
+  /** Yields the keys of a range. All keys and values are from one revision. */
+  list(store: string, query: ListQuery): AsyncIterable<ListedEntry>
+  page(store: string, query: PageQuery): Promise<Page>
+  children(store: string, options: LevelOptions): AsyncIterable<Child>
+  count(store: string, options: CountOptions): Promise<KeyCount>
+  /** Reads one page of the history, or executes one step of a purge. */
+  history<Result>(
+    request: HistoryRequest,
+    options: CallOptions,
+    parse: (body: ResponseFields) => Result,
+  ): Promise<Result>
+  /**
+   * Reads the cluster's current revision, which includes every write that was acknowledged before the call.
+   * The token may have any grant for the store, even one for a prefix.
+   */
+  revision(store: string, options: CallOptions): Promise<number>
+  /** The random id that the cluster got at its bootstrap. */
+  clusterId(options: CallOptions): Promise<string>
+  /**
+   * Watches the keys of a store. The watch begins with this call, even if its first event is read later.
+   * `onBegin` is called before the first event, with a function that reopens the watch's stream.
+   */
+  watch(
+    store: string,
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncIterable<WatchEvent>
+}
+
+export type RenewalOptions = CallOptions & {
+  /**
+   * If a node has not responded after this many milliseconds, the renewal is also sent on another connection.
+   */
+  readonly hedgeMs?: number | undefined
+}
+
+export type LeaseBackend = {
+  /** Creates a lease, and resolves with its id. `ttl` is a duration such as `10s`. */
+  grant(ttl: string, options: CallOptions): Promise<string>
+  renew(id: string, options: RenewalOptions): Promise<unknown>
+  revoke(id: string, options: CallOptions): Promise<unknown>
+}

@@ -1,0 +1,462 @@
+// Creates and checks the operations that batches and transactions consist of.
+
+import { formatDuration } from '../../protocol/duration.ts'
+import { TrivetError } from '../../protocol/errors.ts'
+import { defaultContentType } from '../../protocol/rest.ts'
+import { toMilliseconds } from '../support/duration.ts'
+import { isInstance } from '../support/runtime.ts'
+import { checkOptions } from './options.ts'
+import type { Bytes, ContentOptions, NewExpiry, SetOptions, Ttl, Value, WriteOptions } from './types.ts'
+
+type KeyAddress = { readonly store: string; readonly key: string }
+
+/** The bounds of a range of keys, which compare by bytes. An empty text means no bound. */
+export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
+
+/** The conditions of a single write. A transaction has `TransactionCondition`s instead. */
+export type WriteConditions = { readonly ifRevision?: number; readonly ifAbsent?: true }
+
+type ExpiryOptions = Omit<ContentOptions, 'contentType'>
+
+type Expiry = {
+  readonly ttl?: string
+  /** A time in ISO 8601, instead of `ttl`. */
+  readonly expires?: string
+  /** The id of a lease, instead of `ttl` or `expires`. */
+  readonly lease?: string
+}
+
+export type GetOperation = KeyAddress & { readonly op: 'get' }
+export type HeadOperation = KeyAddress & { readonly op: 'head' }
+export type ExistsOperation = KeyAddress & { readonly op: 'exists' }
+export type SetOperation = KeyAddress & {
+  readonly op: 'set'
+  readonly value: Bytes
+  readonly contentType: string
+} & Expiry
+export type DeleteOperation = KeyAddress & { readonly op: 'delete' }
+export type IncrementOperation = KeyAddress & {
+  readonly op: 'increment'
+  readonly delta: bigint
+} & Expiry
+export type TouchOperation = KeyAddress & { readonly op: 'touch' } & Expiry
+export type DeletePrefixOperation = {
+  readonly op: 'deletePrefix'
+  readonly store: string
+  readonly prefix: string
+}
+
+/** The operations that a transaction may have. */
+export type Operation =
+  | GetOperation
+  | HeadOperation
+  | ExistsOperation
+  | SetOperation
+  | DeleteOperation
+  | IncrementOperation
+  | TouchOperation
+  | DeletePrefixOperation
+
+/** The operations that can be sent alone, or in a batch with unrelated ones. */
+export type SingleOperation = Exclude<Operation, HeadOperation | DeletePrefixOperation> & WriteConditions
+
+/** A condition of a transaction. If all conditions are met, `onSuccess` runs, and otherwise `onFailure`. */
+export type TransactionCondition = KeyAddress &
+  ({ readonly revision: number } | { readonly exists: boolean } | { readonly value: Bytes })
+
+/** The name of a store, or an open handle on it. */
+export type StoreName = string | { readonly name: string }
+
+/** A store by its name or handle, or a typed store, which adds its prefix to the key. */
+export type StoreOrTyped =
+  StoreName | { readonly binding: { readonly store: { readonly name: string }; readonly prefix: string } }
+
+/** Returns the underlying store of a typed store, and any other store unchanged. */
+export function underlyingStoreOf(store: StoreOrTyped): StoreName {
+  return isTypedStore(store) ? store.binding.store : store
+}
+
+/** Returns the key as the cluster stores it, with the prefix of a typed store. */
+export function fullKey(store: StoreOrTyped, key: string): string {
+  return isTypedStore(store) ? store.binding.prefix + checkKey(key) : key
+}
+
+export function isTypedStore<Target extends StoreOrTyped>(
+  store: Target,
+): store is Exclude<Target, StoreName> {
+  return typeof store === 'object' && store !== null && 'binding' in store
+}
+
+/**
+ * Builds the operations for `Client.transaction`. `exists`, `delete` and `touch` also take a typed store.
+ *
+ * ```ts
+ * await client.transaction().onSuccess(op.set('carts', 'c1', 'full'), op.increment('carts', 'n')).commit()
+ * ```
+ */
+export const op = {
+  get: (store: StoreName, key: string): GetOperation =>
+    recordStoreHandle(store, { op: 'get', store: storeNameOf(store), key: checkKey(key) }),
+  /** Reads the revision, content type and expiry of a key, without its value. */
+  head: (store: StoreName, key: string): HeadOperation =>
+    recordStoreHandle(store, { op: 'head', ...keyAddressOf(store, key) }),
+  exists: (store: StoreOrTyped, key: string): ExistsOperation =>
+    recordStoreHandle(store, {
+      op: 'exists',
+      store: storeNameOf(underlyingStoreOf(store)),
+      key: checkKey(fullKey(store, key)),
+    }),
+  set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
+    checkOptions('a set in a transaction', options)
+    return recordStoreHandle(store, setOperation(store, key, value, options))
+  },
+  /** Stores the value as JSON, like `Store.setJson`. */
+  setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
+    checkOptions('a set in a transaction', options)
+    return recordStoreHandle(store, setOperation(store, key, jsonText(key, value), options, jsonType))
+  },
+  delete: (store: StoreOrTyped, key: string): DeleteOperation =>
+    recordStoreHandle(store, {
+      op: 'delete',
+      store: storeNameOf(underlyingStoreOf(store)),
+      key: checkKey(fullKey(store, key)),
+    }),
+  /**
+   * Adds `delta` to a counter, like `Store.increment`. `ttl` and `expires` apply only if this creates the
+   * key.
+   */
+  increment: (
+    store: StoreName,
+    key: string,
+    delta: number | bigint = 1,
+    options: ExpiryOptions = {},
+  ): IncrementOperation => {
+    checkOptions('an increment or touch in a transaction', options)
+    return recordStoreHandle(store, incrementOperation(store, key, delta, options))
+  },
+  touch: (store: StoreOrTyped, key: string, expiry: NewExpiry): TouchOperation => {
+    checkOptions('an increment or touch in a transaction', expiry)
+    return recordStoreHandle(store, touchOperation(store, key, expiry))
+  },
+  /** Deletes every key that begins with the prefix, which must not be empty. */
+  deletePrefix: (store: StoreName, prefix: string): DeletePrefixOperation => {
+    if (prefix !== '')
+      return recordStoreHandle(store, {
+        op: 'deletePrefix',
+        store: storeNameOf(store),
+        prefix: checkUnicode(prefix, 'prefix'),
+      })
+    throw new TrivetError('invalid-request', 'The prefix of deletePrefix must not be empty', {
+      field: 'prefix',
+    })
+  },
+} as const
+
+/**
+ * Builds the conditions for `Client.transaction`. `revision`, `exists` and `absent` also take a typed store.
+ *
+ * ```ts
+ * await client.transaction().if(check.value('jobs', '7', 'done')).onSuccess(op.delete('jobs', '7')).commit()
+ * ```
+ */
+export const check = {
+  /** Met if the key has this revision. Revision 0 means that the key is missing. */
+  revision: (store: StoreOrTyped, key: string, revision: number): TransactionCondition =>
+    recordStoreHandle(store, {
+      ...keyAddressOf(store, key),
+      revision: revision === 0 ? 0 : checkRevision(revision, 'revision'),
+    }),
+  exists: (store: StoreOrTyped, key: string): TransactionCondition =>
+    recordStoreHandle(store, { ...keyAddressOf(store, key), exists: true }),
+  absent: (store: StoreOrTyped, key: string): TransactionCondition =>
+    recordStoreHandle(store, { ...keyAddressOf(store, key), exists: false }),
+  /** Met if the key has exactly these bytes, whatever its content type. */
+  value: (store: StoreName, key: string, value: Value): TransactionCondition =>
+    recordStoreHandle(store, { ...keyAddressOf(store, key), value: copyAsBytes(value) }),
+} as const
+
+/**
+ * Remembers the store handle that an operation or condition was built with. A transaction uses it to refuse a
+ * handle of another cluster (`same-cluster.ts`).
+ */
+export const storeHandleByOperation = new WeakMap<object, object>()
+
+function recordStoreHandle<const Built extends object>(
+  store: StoreOrTyped,
+  operationOrCondition: Built,
+): Built {
+  const handle = underlyingStoreOf(store)
+  if (typeof handle !== 'string') storeHandleByOperation.set(operationOrCondition, handle)
+  return operationOrCondition
+}
+
+/** Like `op.set`, for a caller that has already checked the names of its options. */
+export function setOperation(
+  store: StoreName,
+  key: string,
+  value: Value,
+  options: ContentOptions,
+  fallbackContentType = typeof value === 'string' ? 'text/plain; charset=utf-8' : defaultContentType,
+): SetOperation {
+  const contentType = options.contentType ?? fallbackContentType
+  const operation = {
+    op: 'set',
+    store: storeNameOf(store),
+    key: checkKey(key),
+    value: copyAsBytes(value),
+    contentType: contentType === fallbackContentType ? contentType : checkContentType(contentType),
+  } as const
+  return withExpiry(operation, options)
+}
+
+export function incrementOperation(
+  store: StoreName,
+  key: string,
+  delta: number | bigint,
+  options: ExpiryOptions,
+): IncrementOperation {
+  const operation = {
+    op: 'increment',
+    store: storeNameOf(store),
+    key: checkKey(key),
+    delta: toDelta(delta),
+  } as const
+  return withExpiry(operation, options)
+}
+
+/**
+ * Adds the TTL, expiry time or lease from the options to the operation. It modifies the operation instead of
+ * copying it, because a copy would double the CPU cost of a batched call.
+ */
+function withExpiry<O extends object>(operation: O, options: ExpiryOptions): O & Expiry {
+  return hasExpiry(options) ? Object.assign(operation, expiryFieldsOf(options)) : operation
+}
+
+/**
+ * Adds `ifRevision` or `ifAbsent` to the operation. Throws `invalid-request` for both together, and for an
+ * invalid revision.
+ */
+export function withConditions<O extends Operation>(
+  operation: O,
+  { ifRevision, ifAbsent }: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>,
+): O & WriteConditions {
+  if (ifRevision === undefined) return ifAbsent === true ? Object.assign(operation, { ifAbsent }) : operation
+  if (ifAbsent === true) {
+    throw new TrivetError('invalid-request', 'ifRevision and ifAbsent must not be used together', {
+      field: 'ifAbsent',
+    })
+  }
+  return Object.assign(operation, { ifRevision: checkRevision(ifRevision, 'ifRevision') })
+}
+
+export function touchOperation(store: StoreOrTyped, key: string, expiry: NewExpiry): TouchOperation {
+  if (hasExpiry(expiry)) return { op: 'touch', ...keyAddressOf(store, key), ...expiryFieldsOf(expiry) }
+  throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
+}
+
+export function hasExpiry({ ttl, expires, lease }: ExpiryOptions): boolean {
+  return ttl !== undefined || expires !== undefined || lease !== undefined
+}
+
+export const jsonType = 'application/json'
+
+export function withJsonContentType<Options extends ContentOptions>(options: Options): Options {
+  return { ...options, contentType: options.contentType ?? jsonType }
+}
+
+/** The idempotency key of a write, if it has one. Throws `invalid-request` for an invalid key. */
+export function idempotencyKeyOf({ idempotencyKey }: WriteOptions): string | undefined {
+  if (idempotencyKey === undefined) return undefined
+  if (typeof idempotencyKey === 'string' && /^[\x21-\x7e]{1,128}$/.test(idempotencyKey)) return idempotencyKey
+  throw new TrivetError('invalid-request', 'idempotencyKey must be 1 to 128 visible ASCII characters', {
+    field: 'idempotencyKey',
+  })
+}
+
+export function isWrite({ op }: Operation): boolean {
+  return op !== 'get' && op !== 'head' && op !== 'exists'
+}
+
+/**
+ * Whether the operation's result always has a revision. That is true of every write except a touch, which
+ * does not change its key's revision.
+ */
+export function resultHasRevision(operation: Operation): boolean {
+  return isWrite(operation) && operation.op !== 'touch'
+}
+
+export function checkRevision(revision: number, field: string): number {
+  if (Number.isSafeInteger(revision) && revision > 0) return revision
+  throw new TrivetError('invalid-request', `${field} must be a positive integer; it is ${revision}`, {
+    field,
+  })
+}
+
+/**
+ * Like `JSON.stringify`, but writes a `bigint` as a number, because `increment` returns a `bigint`. Throws a
+ * `TypeError` if JSON cannot represent the value.
+ */
+export function jsonText(key: string, value: unknown): string {
+  let text: string | undefined
+  try {
+    text = JSON.stringify(value)
+  } catch {
+    // `JSON.stringify` throws for a `bigint`, so this tries again with a replacer that converts each `bigint`
+    // to a number. The first try has no replacer, because a replacer is slow. If the first try failed for
+    // another reason, this try throws the same error.
+    text = JSON.stringify(value, (_, nestedValue: unknown) =>
+      typeof nestedValue === 'bigint' ? toSafeNumber(key, nestedValue) : nestedValue,
+    )
+  }
+  if (text === undefined)
+    throw new TypeError(`The value of ${JSON.stringify(key)} must be serializable as JSON`)
+  return text
+}
+
+function toSafeNumber(key: string, integer: bigint): number {
+  if (Number.isSafeInteger(Number(integer))) return Number(integer)
+  throw new TypeError(
+    `The value of ${JSON.stringify(key)} has a bigint that a reader of JSON would round; store it as a string`,
+  )
+}
+
+/** Returns the text unchanged. Throws if it is not a string, or cannot be encoded as UTF-8. */
+export function checkUnicode(
+  text: string,
+  field: string,
+  code: 'invalid-request' | 'invalid-key' = 'invalid-request',
+): string {
+  if (typeof text !== 'string') {
+    throw new TrivetError(code, `The ${field} must be a string; it is ${describeTypeOf(text)}`, { field })
+  }
+  if (text.isWellFormed()) return text
+  throw new TrivetError(code, `The ${field} must be valid Unicode, without a lone surrogate`, {
+    field,
+  })
+}
+
+/**
+ * Returns the argument unchanged if it is an iterable object, and otherwise throws `invalid-request`. A
+ * caller without TypeScript may pass a plain object or a single string. A string is iterable too, but each of
+ * its characters would become an item.
+ */
+export function requireList<T>(items: Iterable<T>, field: string): Iterable<T> {
+  if (typeof items === 'object' && items !== null && Symbol.iterator in items) return items
+  throw new TrivetError('invalid-request', `The ${field} must be a list; it is ${describeTypeOf(items)}`, {
+    field,
+  })
+}
+
+function describeTypeOf(value: unknown): string {
+  if (value === undefined || value === null) return String(value)
+  return typeof value === 'object' ? 'an object' : `a ${typeof value}`
+}
+
+export function ttlText(ttl: Ttl): string {
+  if (ttl === 'none') return ttl
+  const milliseconds = toMilliseconds(ttl, 'ttl')
+  if (Number.isInteger(milliseconds)) return formatDuration(milliseconds)
+  throw new TrivetError('invalid-request', `ttl must be whole milliseconds; it is ${milliseconds}`, {
+    field: 'ttl',
+  })
+}
+
+function ttlFieldOf(ttl: SetOptions['ttl']): { readonly ttl?: string } {
+  if (ttl === 'keep') return { ttl }
+  return ttl === undefined ? {} : { ttl: ttlText(ttl) }
+}
+
+/** The latest expiry that a store can hold, in the year 10889. */
+const maxExpiryTime = 2 ** 48 - 2
+
+/**
+ * The expiry fields of a write: a TTL, a fixed time or a lease. Without any, the store's default TTL applies.
+ */
+function expiryFieldsOf({ ttl, expires, lease }: ExpiryOptions): Expiry {
+  if (lease !== undefined) {
+    if ((ttl ?? expires) === undefined)
+      return { lease: checkUnicode(typeof lease === 'object' ? lease?.id : lease, 'lease') }
+    throw new TrivetError('invalid-request', 'lease must not be used together with ttl or expires', {
+      field: 'lease',
+    })
+  }
+  if (expires === undefined) return ttlFieldOf(ttl)
+  if (ttl !== undefined) {
+    throw new TrivetError('invalid-request', 'ttl and expires must not be used together', {
+      field: 'expires',
+    })
+  }
+  const expiryTimeMs =
+    typeof expires === 'number' ? Math.ceil(expires) : isInstance(expires, 'Date') && expires.getTime()
+  if (typeof expiryTimeMs === 'number' && expiryTimeMs >= 1 && expiryTimeMs <= maxExpiryTime) {
+    return { expires: new Date(expiryTimeMs).toISOString() }
+  }
+  throw new TrivetError(
+    'invalid-request',
+    'expires must be a Date, or milliseconds since 1970, not after August 10889',
+    { field: 'expires' },
+  )
+}
+
+function keyAddressOf(store: StoreOrTyped, key: string): KeyAddress {
+  return { store: storeNameOf(underlyingStoreOf(store)), key: checkKey(fullKey(store, key)) }
+}
+
+function storeNameOf(store: StoreName): string {
+  return checkStoreName(typeof store === 'string' ? store : store?.name)
+}
+
+function checkKey(key: string): string {
+  return checkUnicode(key, 'key', 'invalid-key')
+}
+
+/**
+ * Converts a value to bytes that the SDK owns. A buffer is copied, because the caller may change it before
+ * the request is sent or retried.
+ */
+function copyAsBytes(value: Value): Bytes {
+  if (typeof value === 'string') return new TextEncoder().encode(value)
+  if (isInstance(value, 'Uint8Array')) return new Uint8Array(value)
+  if (isInstance(value, 'ArrayBuffer')) return new Uint8Array(value.slice(0))
+  throw new TypeError('A value must be a string, a Uint8Array or an ArrayBuffer')
+}
+
+function toDelta(delta: number | bigint): bigint {
+  if (typeof delta === 'number' && !Number.isSafeInteger(delta)) {
+    throw new TrivetError(
+      'invalid-request',
+      `delta must be an integer, and a bigint above 2^53; it is ${delta}`,
+      { field: 'delta' },
+    )
+  }
+  const integer = BigInt(delta)
+  if (BigInt.asIntN(64, integer) === integer) return integer
+  throw new TrivetError('invalid-request', `delta must be a signed 64-bit integer; it is ${delta}`, {
+    field: 'delta',
+  })
+}
+
+function checkContentType(contentType: string): string {
+  if (/^[\x21-\x7e](?:[\x20-\x7e]{0,253}[\x21-\x7e])?$/.test(contentType)) return contentType
+  throw new TrivetError(
+    'invalid-request',
+    'contentType must be a media type in printable ASCII, at most 255 bytes',
+    { field: 'contentType' },
+  )
+}
+
+/** Identifies a key among all stores. The id is unique, because the name of a store has no slash. */
+export function keyId({ store, key }: { readonly store: string; readonly key: string }): string {
+  return `${store}/${key}`
+}
+
+export function checkStoreName(store: string): string {
+  if (typeof store !== 'string' || !/^[a-z][a-z0-9]*([-_][a-z0-9]+)*$/.test(store) || store.length > 63) {
+    throw new TrivetError(
+      'invalid-request',
+      `A store name must consist of lower-case letters, digits and single - or _ between them, at most 63 characters; it is ${JSON.stringify(store)}`,
+      { field: 'store' },
+    )
+  }
+  return store
+}

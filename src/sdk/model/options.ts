@@ -1,0 +1,252 @@
+// Checks the option names of every call, because silently ignoring an option such as `dryRun` or `ttl` can
+// lose data.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { PointInTime } from './types.ts'
+
+const signalOptionNames = ['signal'] as const
+const readOptionNames = ['signal', 'at', 'maxStale', 'consistency', 'minRevision'] as const
+const writeOptionNames = ['signal', 'idempotencyKey'] as const
+const expiryOptionNames = ['ttl', 'expires', 'lease'] as const
+const contentOptionNames = [...expiryOptionNames, 'contentType'] as const
+const rangeOptionNames = ['prefix', 'start', 'end'] as const
+const listingOptionNames = [...readOptionNames, ...rangeOptionNames, 'reverse', 'limit'] as const
+const setOptionNames = [...writeOptionNames, ...contentOptionNames, 'ifRevision', 'ifAbsent'] as const
+const incrementOptionNames = [...writeOptionNames, ...expiryOptionNames, 'ifRevision', 'ifAbsent'] as const
+const historyOptionNames = [
+  'signal',
+  'key',
+  'prefix',
+  'from',
+  'by',
+  'includeMinted',
+  'values',
+  'limit',
+] as const
+const undoOptionNames = ['signal', 'prefix', 'dryRun', 'includeExpired', 'onProgress'] as const
+const lockOptionNames = ['signal', 'ttl', 'wait', 'value'] as const
+const settingNames = ['ttl', 'history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
+const auditOptionNames = [
+  'signal',
+  'by',
+  'action',
+  'store',
+  'since',
+  'before',
+  'limit',
+  'consistency',
+] as const
+const embeddedOpenOptionNames = ['signal', 'as', 'maxStale'] as const
+
+/**
+ * The option names that each call accepts. The compiler keeps this table complete: a use of `checkOptions`
+ * compiles only if the call's list equals the fields of its options type.
+ */
+const optionsByCall = {
+  'this call': signalOptionNames,
+  get: readOptionNames,
+  exists: readOptionNames,
+  set: setOptionNames,
+  delete: [...writeOptionNames, 'ifRevision'],
+  increment: incrementOptionNames,
+  touch: [...writeOptionNames, ...expiryOptionNames, 'ifRevision'],
+  getKeys: listingOptionNames,
+  entries: listingOptionNames,
+  list: [...listingOptionNames, 'cursor'],
+  children: [...listingOptionNames, 'delimiter'],
+  count: [...readOptionNames, ...rangeOptionNames, 'delimiter', 'limit'],
+  getMany: [...readOptionNames, 'atomic'],
+  existsMany: [...readOptionNames, 'atomic'],
+  setMany: [...writeOptionNames, ...contentOptionNames, 'atomic'],
+  'an entry of setMany': [...contentOptionNames, 'key', 'value'],
+  deleteMany: [...writeOptionNames, 'atomic'],
+  deleteRange: [...writeOptionNames, 'atomic', 'dryRun'],
+  'the range of deleteRange': [...writeOptionNames, ...rangeOptionNames, 'all', 'atomic', 'dryRun'],
+  update: [...contentOptionNames, 'signal', 'timeout', 'fence'],
+  swap: [...contentOptionNames, 'signal'],
+  register: ['signal', 'ttl', 'contentType', 'onError'],
+  watch: ['signal', 'prefix', 'key', 'from', 'snapshot'],
+  mirror: ['signal', 'prefix', 'maxBytes', 'onError', 'wait', 'rejectInvalid'],
+  history: [...historyOptionNames, 'to', 'order'],
+  changedKeys: [...historyOptionNames, 'deleted'],
+  revert: [...undoOptionNames, 'key', 'all', 'to', 'by', 'includeMinted', 'asOf'],
+  restore: [...undoOptionNames, 'from', 'ifAbsent'],
+  lock: lockOptionNames,
+  campaign: ['signal', 'ttl', 'value', 'onError'],
+  typed: ['prefix'],
+  'deleteRange of a typed store': ['signal', ...rangeOptionNames, 'all', 'atomic', 'dryRun'],
+  transact: ['signal', 'timeout', 'fence'],
+  commit: writeOptionNames,
+  'a set in a transaction': contentOptionNames,
+  'an increment or touch in a transaction': expiryOptionNames,
+  connect: ['endpoints', 'token', 'login', 'discover', 'timeout', 'ca', 'fetch', 'maxStale'],
+  open: ['signal', 'maxStale'],
+  store: ['maxStale'],
+  me: ['signal', 'isStale'],
+  createStore: [...settingNames, 'name', 'maxValueBytes'],
+  'a change of settings': settingNames,
+  rotateToken: ['signal', 'overlap', 'ttl'],
+  updateToken: ['admin', 'monitor', 'backup', 'stores', 'mint', 'ttl'],
+  'a change of members': ['signal', 'force'],
+  audit: auditOptionNames,
+  usage: ['signal', 'limit'],
+  'this call of a node': embeddedOpenOptionNames,
+  'transact of a node': ['signal', 'as', 'timeout', 'fence'],
+  'audit of a node': [...auditOptionNames, 'as', 'maxStale'],
+  'usage of a node': [...embeddedOpenOptionNames, 'limit'],
+} as const
+
+type CallName = keyof typeof optionsByCall
+
+/**
+ * Additional option names that a call accepts and ignores. They are not in the call's options type, but they
+ * are harmless, so they cause neither an error nor a warning.
+ */
+const ignoredOptions: { readonly [Name in CallName]?: readonly string[] } = {
+  entries: ['values'],
+  list: ['values'],
+  watch: ['values'],
+  // These are the other fields of entries and watch events. Accepting them lets a caller pass such an object
+  // straight to `setMany`.
+  'an entry of setMany': ['revision', 'leased', 'type', 'id', 'time', 'by', 'last'],
+  'a change of settings': ['name'],
+}
+
+/**
+ * For each of Trivet's options, the names that the clients of Redis, etcd, Consul, NATS, Deno KV, Workers KV,
+ * Level and Keyv use for the same purpose. A call refuses such a name, and its error names Trivet's option.
+ */
+const namesInOtherClients = {
+  ttl: 'ex px expirationTtl expireIn expiresIn expire expiry maxAge timeToLive ttlMs ttlSeconds lifetime',
+  expires: 'exat pxat expiration expiresAt expireAt',
+  "ttl: 'keep'": 'keepTtl ignoreLease',
+  lease: 'leaseId session acquire',
+  ifAbsent: 'nx ifNotExists onlyIfNew ifNoneMatch overwrite',
+  ifRevision: 'xx ifExists ifMatch onlyIfMatch etag cas previousSeq versionstamp condition',
+  'at or ifRevision': 'revision rev version',
+  from: 'startRevision resumeFromRevision fromRevision',
+  'start and end': 'gt gte lt lte rangeEnd startAfter after',
+  cursor: 'offset skip continuationToken pageToken',
+  limit: 'count pageSize',
+  prefix: 'match pattern recurse recursive namespace keyPrefix',
+  delimiter: 'separator',
+  reverse: 'sort sortOrder descending',
+  consistency: 'serializable consistent consistentRead stale',
+  maxStale: 'cacheTtl',
+  signal: 'abortSignal deadline timeoutMs',
+  endpoints: 'url urls endpoint host hosts port servers',
+  token: 'auth password username credentials',
+  'getText, getJson or setJson': 'type encoding valueEncoding',
+  getKeys: 'keysOnly',
+  'a transaction': 'get prevKv',
+  'a JSON value': 'metadata',
+}
+
+/**
+ * Converts an option name to lower case without hyphens and underscores. So a misspelling such as `dry_run`
+ * or `TTL` is recognized and refused, instead of being ignored as an unknown name.
+ */
+function normalizeName(name: string): string {
+  return name.toLowerCase().replaceAll(/[-_]/g, '')
+}
+
+const acceptedNames = Object.fromEntries(
+  // Every call accepts `maxStale`, even if it does not use the option. Ignoring it is safe, because it only
+  // permits a stale read, and a current result is always correct too.
+  Object.entries(optionsByCall).map(([call, names]) => [
+    call,
+    new Set<string>([...names, ...(ignoredOptions[call as CallName] ?? []), 'maxStale']),
+  ]),
+) as Record<CallName, Set<string>>
+
+const trivetOptionNames = new Set(Object.values(optionsByCall).flat().map(normalizeName))
+
+const trivetNameByForeignName = new Map(
+  Object.entries(namesInOtherClients).flatMap(([trivetName, otherNames]) =>
+    otherNames.split(' ').map((name) => [normalizeName(name), trivetName] as const),
+  ),
+)
+
+/**
+ * The most unknown option names that the process warns about. An application may keep passing objects with
+ * new field names, which would otherwise fill the log and `warnedNames`.
+ */
+const maxWarnings = 100
+const warnedNames = new Set<string>()
+
+type OptionNamesOf<Options> = Options extends unknown ? keyof Options : never
+
+type SymmetricDifference<ListedNames, Names> = Exclude<ListedNames, Names> | Exclude<Names, ListedNames>
+
+/**
+ * A compile-time check that the list in `optionsByCall` matches the call's options type. On a mismatch, the
+ * compiler's error shows the names that differ.
+ */
+type CheckedCallName<Name extends CallName, Options> = [
+  SymmetricDifference<(typeof optionsByCall)[Name][number], OptionNamesOf<Options>>,
+] extends [never]
+  ? Name
+  : { readonly differsIn: SymmetricDifference<(typeof optionsByCall)[Name][number], OptionNamesOf<Options>> }
+
+/**
+ * Checks the option names of a call. Throws `invalid-request` for a name that belongs to another call, or to
+ * the client of another database. Any other unknown name causes one warning per process.
+ */
+export function checkOptions<Name extends CallName, Options extends object>(
+  call: Name & CheckedCallName<Name, Options>,
+  options: Options,
+): void {
+  const callName: CallName = call
+  const acceptedOptionNames = acceptedNames[callName]
+  if (typeof options !== 'object') reportNonObjectOptions(callName, options)
+  else
+    for (const option in options)
+      if (!acceptedOptionNames.has(option)) reportUnknownOption(callName, option, options[option])
+}
+
+function reportUnknownOption(call: CallName, name: string, value: unknown): void {
+  if (value === undefined || value === null) return
+  const isTrivetOption = trivetOptionNames.has(normalizeName(name))
+  // An option of another call is harmless if its value is `false` or `linearizable`, because that value only
+  // asks for what this call does anyway.
+  if (isTrivetOption && (value === false || value === 'linearizable')) return
+  const trivetEquivalent = trivetNameByForeignName.get(normalizeName(name))
+  const validOptionsText = `its options are ${optionsByCall[call].join(', ')}`
+  if (isTrivetOption || trivetEquivalent !== undefined) {
+    const advice =
+      trivetEquivalent === undefined ? validOptionsText : `Trivet uses ${trivetEquivalent} for that`
+    throw new TrivetError('invalid-request', `${name} is not an option of ${call}; ${advice}`, {
+      field: name,
+    })
+  }
+  warnOnce(name, `${name} is not an option of ${call}, and is ignored; ${validOptionsText}`)
+}
+
+/**
+ * Handles an options argument that is not an object. If the call has a `ttl` option, this throws, because the
+ * caller probably meant to set a TTL, as in Redis's `set(key, value, 'EX', 60)`. For other calls it only
+ * warns, because the argument may be the index that `Array.map` passes to its callback.
+ */
+function reportNonObjectOptions(call: CallName, options: unknown): void {
+  const message = `The options of ${call} must be an object; they are a ${typeof options}`
+  if (acceptedNames[call].has('ttl')) throw new TrivetError('invalid-request', message, { field: 'options' })
+  warnOnce('', message)
+}
+
+function warnOnce(name: string, message: string): void {
+  if (warnedNames.has(name) || warnedNames.size >= maxWarnings) return
+  warnedNames.add(name)
+  // biome-ignore lint/suspicious/noConsole: the one way to warn that every runtime has
+  console.warn(`Trivet: ${message}`)
+}
+
+/** Formats a point in time for a REST query. The server validates the text. */
+export function formatPoint(point: PointInTime | undefined, field: string): string | undefined {
+  if (point === undefined || typeof point === 'string') return point
+  if (typeof point === 'number') return String(point)
+  // Recognizes a `Date` by its `toJSON` method. `instanceof` would not work, because test runners and edge
+  // runtimes have their own `Date` class.
+  const text: unknown = point?.toJSON?.()
+  if (typeof text === 'string') return text
+  throw new TrivetError('invalid-request', `${field} must be a revision or a valid Date`, { field })
+}

@@ -1,0 +1,264 @@
+// The administrative calls of a client: stores, tokens, apps and members.
+
+import { HistoryPurged } from '../../protocol/history.ts'
+import { LoginExplanation } from '../../protocol/login.ts'
+import type { NewMember } from '../../protocol/rest.ts'
+import { checkedSecret } from '../../protocol/secret.ts'
+import type { AppDescription, StoreDescription } from '../../protocol/stores.ts'
+import { AppList, StoreList } from '../../protocol/stores.ts'
+import type { TokenDescription } from '../../protocol/tokens.ts'
+import { TokenList } from '../../protocol/tokens.ts'
+import { readString } from '../model/fields.ts'
+import { checkUnicode, ttlText } from '../model/operations.ts'
+import { readExpiryField } from '../model/results.ts'
+import type { CallOptions, Ttl } from '../model/types.ts'
+import type { Duration } from '../support/duration.ts'
+import type { ApiRequest } from '../transport/call.ts'
+import { loginPath } from '../transport/login.ts'
+import { queryString, storePath } from '../transport/paths.ts'
+import { parseResponse, parseResponseAs } from '../transport/responses.ts'
+import type { HttpResponse } from '../transport/retry-rules.ts'
+import { type StoreChanges, type StoreSettings, settingsRequestBody } from './settings.ts'
+
+export type NewStore = StoreSettings & {
+  readonly name: string
+  /** The largest value in bytes. The default and the maximum is the cluster's limit. */
+  readonly maxValueBytes?: number | undefined
+}
+
+/** A token's access to one store. A plain store name grants reading and writing of the whole store. */
+export type NewGrant =
+  | string
+  | {
+      readonly store: string
+      readonly access?: 'read' | 'read-write' | undefined
+      readonly prefix?: string | undefined
+    }
+
+/** The role of a new token: admin, monitor, backup, a service with grants, or a user or bot of an app. */
+export type NewPrincipal =
+  | { readonly admin: true }
+  | { readonly monitor: true }
+  /** A backup token may only download backups. */
+  | { readonly backup: true }
+  /** A service token. With `mint` it may create other tokens, within its own grants and its own expiry. */
+  | { readonly stores: readonly NewGrant[]; readonly mint?: boolean | undefined }
+  | { readonly app: string; readonly user: string }
+  | { readonly app: string; readonly bot: string }
+
+/**
+ * Names a key of one user or bot of a Mattermost app. `key` is written as in that user's store `self`: `key`
+ * or `prefix/key`.
+ */
+export type AppKey = Extract<NewPrincipal, { readonly app: string }> & { readonly key: string }
+
+export type NewToken = NewPrincipal & {
+  readonly name: string
+  readonly ttl?: Ttl | undefined
+  /** An existing secret, of at least 20 characters. By default the client generates a random one. */
+  readonly secret?: string | undefined
+}
+
+/**
+ * A new token. Save `secret`, because no later call returns it. `expires` is absent if the token does not
+ * expire, and if the node runs 0.3.0 or earlier.
+ */
+export type MintedToken = { readonly name: string; readonly secret: string; readonly expires?: Date }
+
+/**
+ * A token with its new secret. `expires` says when the previous secret stops working. It is absent if the
+ * previous secret has stopped working already.
+ */
+export type RotatedToken = MintedToken & {
+  /** When the token itself expires. Absent if it never expires, and if the node runs 0.3.0 or earlier. */
+  readonly tokenExpires?: Date
+}
+
+export type RotateOptions = CallOptions & {
+  /** The longest time for which the earlier secrets stay valid. Default: they end at once. */
+  readonly overlap?: Duration | undefined
+  /** The TTL of the token, counted from now. Default: the token keeps its expiry. */
+  readonly ttl?: Ttl | undefined
+}
+
+/**
+ * New permissions replace all the token's permissions, including `mint`. `ttl` counts from now. A change of
+ * only the permissions keeps the expiry, and a change of only `ttl` keeps the permissions.
+ */
+export type TokenChanges =
+  | (Exclude<NewPrincipal, { readonly app: string }> & { readonly ttl?: Ttl | undefined })
+  | { readonly ttl: Ttl }
+
+/** `expires` is absent if the token does not expire. */
+export type UpdatedToken = { readonly name: string; readonly expires?: Date }
+
+/** `force`: make the change even when the remaining voters are not known to form a quorum. */
+export type ChangeMemberOptions = CallOptions & { readonly force?: boolean | undefined }
+
+type SendApiRequest = (request: ApiRequest) => Promise<HttpResponse>
+
+export class Administration {
+  readonly #send: SendApiRequest
+
+  constructor(send: SendApiRequest) {
+    this.#send = send
+  }
+
+  async stores({ signal }: CallOptions): Promise<readonly StoreDescription[]> {
+    const response = await this.#send({ method: 'GET', path: '/v1/stores', effect: 'none', signal })
+    return parseResponseAs(response, StoreList).stores
+  }
+
+  async createStore({ name, maxValueBytes, ...settings }: NewStore, { signal }: CallOptions): Promise<void> {
+    const body = { name, ...settingsRequestBody(settings), maxValueBytes }
+    await this.#send({ ...jsonPost('/v1/stores', body), effect: 'once', signal })
+  }
+
+  async updateStore(name: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
+    await this.#send({
+      ...jsonPost(storePath(name), settingsRequestBody(changes)),
+      method: 'PATCH',
+      effect: 'once',
+      signal,
+    })
+  }
+
+  async dropStore(name: string, { signal }: CallOptions): Promise<void> {
+    await this.#send({ method: 'DELETE', path: storePath(name), effect: 'once', signal })
+  }
+
+  async tokens({ signal }: CallOptions): Promise<readonly TokenDescription[]> {
+    const response = await this.#send({ method: 'GET', path: '/v1/tokens', effect: 'none', signal })
+    return parseResponseAs(response, TokenList).tokens
+  }
+
+  async mintToken(token: NewToken, { signal }: CallOptions): Promise<MintedToken> {
+    // The client generates the secret itself, so that the call can be retried. A server sends a secret that
+    // it has generated only once, so a lost response would lose that secret.
+    const secret = token.secret === undefined ? generateSecret() : checkedSecret(token.secret, 'secret')
+    const ttl = token.ttl === undefined || token.ttl === 'none' ? undefined : ttlText(token.ttl)
+    const request = jsonPost('/v1/tokens', { ...token, ttl, secret })
+    const response = await this.#send({ ...request, effect: 'once', signal })
+    return { name: token.name, secret, ...parseResponse(response, true, readExpiryField) }
+  }
+
+  async revokeToken(name: string, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/tokens/${encodeURIComponent(name)}`
+    await this.#send({ method: 'DELETE', path, effect: 'once', signal })
+  }
+
+  async updateToken(name: string, changes: TokenChanges, { signal }: CallOptions): Promise<UpdatedToken> {
+    const ttl = changes.ttl === undefined ? undefined : ttlText(changes.ttl)
+    const request = jsonPost(`/v1/tokens/${encodeURIComponent(name)}`, { ...changes, ttl })
+    const response = await this.#send({ ...request, method: 'PATCH', effect: 'once', signal })
+    return { name, ...parseResponse(response, true, readExpiryField) }
+  }
+
+  async rotateToken(name: string, { overlap, ttl, signal }: RotateOptions): Promise<RotatedToken> {
+    const path = `/v1/tokens/${encodeURIComponent(name)}/rotate`
+    const body = {
+      ...(overlap !== undefined && { overlap: ttlText(overlap) }),
+      ...(ttl !== undefined && { ttl: ttlText(ttl) }),
+    }
+    // The client does not retry a rotation that may have taken effect (`unguarded`). Only the first response
+    // contains the new secret, so a retry could not return that secret.
+    const response = await this.#send({ ...jsonPost(path, body), effect: 'unguarded', signal })
+    return parseResponse(response, true, (row) => ({
+      name: readString(row, 'name'),
+      secret: readString(row, 'secret'),
+      ...readExpiryField(row),
+      ...(row['tokenExpires'] !== undefined && { tokenExpires: new Date(readString(row, 'tokenExpires')) }),
+    }))
+  }
+
+  async explainLogin(rule: string, jwt: string, { signal }: CallOptions): Promise<LoginExplanation> {
+    const request = jsonPost(`${loginPath(rule)}/explain`, { jwt })
+    return parseResponseAs(await this.#send({ ...request, effect: 'none', signal }), LoginExplanation)
+  }
+
+  async apps({ signal }: CallOptions): Promise<readonly AppDescription[]> {
+    const response = await this.#send({ method: 'GET', path: '/v1/apps', effect: 'none', signal })
+    return parseResponseAs(response, AppList).apps
+  }
+
+  async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/apps/${encodeURIComponent(id)}`
+    await this.#send({
+      ...jsonPost(path, settingsRequestBody(changes)),
+      method: 'PATCH',
+      effect: 'once',
+      signal,
+    })
+  }
+
+  async purgeAppHistory(
+    { app, key, ...userOrBot }: AppKey,
+    { signal }: CallOptions,
+  ): Promise<{ readonly purged: number }> {
+    checkUnicode(key, 'key')
+    const user = 'user' in userOrBot ? userOrBot.user : undefined
+    const bot = 'bot' in userOrBot ? userOrBot.bot : undefined
+    let purgedCount = 0
+    let cursor: string | undefined
+    do {
+      const path = `/v1/apps/${encodeURIComponent(app)}/history${queryString({ user, bot, key, cursor })}`
+      // `effect: 'none'` lets the client always retry this request, as it does a read. That is safe, because
+      // purging a key twice does no harm.
+      const purgePage = parseResponseAs(
+        await this.#send({ method: 'DELETE', path, effect: 'none', signal }),
+        HistoryPurged,
+        true,
+      )
+      purgedCount += purgePage.purged
+      cursor = purgePage.cursor
+    } while (cursor !== undefined)
+    return { purged: purgedCount }
+  }
+
+  async removeApp(id: string, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/apps/${encodeURIComponent(id)}`
+    await this.#send({ method: 'DELETE', path, effect: 'once', signal })
+  }
+
+  async transferLeadership(to: string, { signal }: CallOptions): Promise<void> {
+    await this.#send({ ...jsonPost('/v1/cluster/leader', { to }), effect: 'unguarded', signal })
+  }
+
+  async addMember(member: NewMember, { force, signal }: ChangeMemberOptions): Promise<void> {
+    const path = `/v1/cluster/members${forceQuery(force)}`
+    await this.#send({ ...jsonPost(path, member), effect: 'unguarded', signal })
+  }
+
+  async promoteMember(id: string, { signal }: CallOptions): Promise<void> {
+    const path = `/v1/cluster/members/${encodeURIComponent(id)}/promote`
+    await this.#send({ method: 'POST', path, effect: 'unguarded', signal })
+  }
+
+  async removeMember(id: string, { force, signal }: ChangeMemberOptions): Promise<void> {
+    const path = `/v1/cluster/members/${encodeURIComponent(id)}${forceQuery(force)}`
+    await this.#send({ method: 'DELETE', path, effect: 'unguarded', signal })
+  }
+}
+
+function jsonPost(
+  path: string,
+  body: unknown,
+): {
+  readonly method: 'POST'
+  readonly path: string
+  readonly headers: Record<string, string>
+  readonly body: string
+} {
+  return { method: 'POST', path, headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) }
+}
+
+function forceQuery(force: boolean | undefined): string {
+  return queryString({ force: force === true ? 'true' : undefined })
+}
+
+/** 256 random bits, in the same form as the server's own secrets. */
+function generateSecret(): string {
+  const randomBytes = crypto.getRandomValues(new Uint8Array(32))
+  const base64 = btoa(String.fromCharCode(...randomBytes))
+  return `trv_${base64.replaceAll('+', '-').replaceAll('/', '_').replace(/=+$/, '')}`
+}

@@ -1,0 +1,484 @@
+// The backend for a cluster behind REST: turns the calls of a store into requests, and reads the responses.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { KeyPage, RangeDeleted } from '../../protocol/keys.ts'
+import { KeyCount } from '../../protocol/levels.ts'
+import { msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
+import type {
+  Backend,
+  HistoryRequest,
+  ListQuery,
+  PageQuery,
+  RefreshWatch,
+  RenewalOptions,
+} from '../model/backend.ts'
+import {
+  type ResponseFields,
+  readBySchema,
+  readInteger,
+  readObjectList,
+  readOptional,
+  readString,
+  requireFields,
+} from '../model/fields.ts'
+import type { Child, CountOptions, LevelOptions } from '../model/levels.ts'
+import type { KeyBounds, SingleOperation } from '../model/operations.ts'
+import { idempotencyKeyOf, isWrite, resultHasRevision } from '../model/operations.ts'
+import { formatPoint } from '../model/options.ts'
+import {
+  isMissingKey,
+  type ListedEntry,
+  listedEntryToEntry,
+  readListedEntry,
+  readSingleResult,
+  readTransaction,
+  requireCompleteOutcome,
+  type SingleResult,
+  type TransactionOutcome,
+  type TransactionRequest,
+} from '../model/results.ts'
+import { maxStaleOf } from '../model/staleness.ts'
+import type {
+  CallOptions,
+  Page,
+  ReadOptions,
+  StalenessOptions,
+  WatchEvent,
+  WatchOptions,
+  WriteOptions,
+} from '../model/types.ts'
+import type { UndoBackend } from '../model/undo-types.ts'
+import {
+  type WriteOrderOptions,
+  writeOrderOption,
+  writeTargetOf,
+  writeTargetsOf,
+} from '../model/write-order.ts'
+import { isProgrammingError } from '../support/failures.ts'
+import { linesOf } from '../transport/byte-lines.ts'
+import { pack } from '../transport/codec.ts'
+import { keyPath, queryString, storePath } from '../transport/paths.ts'
+import type { Requester } from '../transport/requester.ts'
+import {
+  parseResponse,
+  parseResponseAs,
+  readStateRevision,
+  resultFieldsOfKeyResponse,
+} from '../transport/responses.ts'
+import { errorFromProblemDocument, type HttpResponse } from '../transport/retry-rules.ts'
+import type { HttpRequest } from '../transport/shared-request.ts'
+import { sendHistoryRequest } from './history-requests.ts'
+import { RestLeases } from './leases.ts'
+import { createRestUndoBackend } from './undo.ts'
+import { StoreWatcher } from './watch/watcher.ts'
+
+export class RestBackend implements Backend {
+  readonly undo: UndoBackend
+  /**
+   * The REST calls of leases. They work even after the client is closed, because a closing client must still
+   * revoke its leases.
+   */
+  readonly leases: RestLeases
+  readonly #requester: Requester
+  readonly #watchers = new Map<string, StoreWatcher>()
+
+  constructor(requester: Requester) {
+    this.#requester = requester
+    this.undo = createRestUndoBackend(requester)
+    this.leases = new RestLeases((request) => requester.send(request))
+  }
+
+  get client(): Backend['client'] {
+    return this.#requester
+  }
+
+  run<O extends SingleOperation>(
+    operation: O,
+    options: ReadOptions & WriteOptions & RenewalOptions & WriteOrderOptions,
+  ): Promise<SingleResult<O>> {
+    if (!isWrite(operation)) return this.#read(operation, options)
+    const { signal, hedgeMs } = options
+    const idempotencyKey = idempotencyKeyOf(options)
+    const pendingWrite = this.#requester
+      .send({
+        operation,
+        buildUnbatchedRequest: singleWriteRequest,
+        effect: 'once',
+        signal,
+        hedgeMs,
+        idempotencyKey,
+        writeTargets: [writeTargetOf(operation, { isUnbatchable: idempotencyKey !== undefined })],
+        writeOrder: options[writeOrderOption],
+      })
+      .then((response) => parseResponse(response, true, (result) => readSingleResult(operation, result)))
+    return resultHasRevision(operation) ? this.#trackWriteInWatches(pendingWrite) : pendingWrite
+  }
+
+  async deleteRange(
+    store: string,
+    bounds: KeyBounds,
+    options: WriteOptions & WriteOrderOptions,
+  ): Promise<RangeDeleted> {
+    const [prefix, start, end] = [bounds.prefix, bounds.start, bounds.end].map((bound) => bound || undefined)
+    const allParameter = (prefix ?? start ?? end) === undefined ? 'true' : undefined
+    const query = queryString({ all: allParameter, prefix, start, end })
+    const path = `${storePath(store)}/keys${query}`
+    const pendingResponse = this.#requester.send({
+      method: 'DELETE',
+      path,
+      effect: 'once',
+      signal: options.signal,
+      idempotencyKey: idempotencyKeyOf(options),
+      writeTargets: [{ type: 'range', store, bounds }],
+      writeOrder: options[writeOrderOption],
+    })
+    return this.#trackWriteInWatches(
+      pendingResponse.then((response) => parseResponseAs(response, RangeDeleted, true)),
+    )
+  }
+
+  async transact(
+    transaction: TransactionRequest,
+    options: WriteOptions & StalenessOptions & WriteOrderOptions,
+  ): Promise<TransactionOutcome> {
+    const { signal, maxStale } = options
+    const { conditions, onSuccess, onFailure } = transaction
+    const writeTargets = writeTargetsOf(transaction)
+    const hasWrites = writeTargets.length > 0
+    const pendingResponse = this.#requester.send({
+      method: 'POST',
+      path: `/v1/transactions${hasWrites ? '' : queryString(consistencyParametersOf({ maxStale }))}`,
+      headers: { 'Content-Type': msgpackType, Accept: msgpackType },
+      // The object is built from pairs, because an object literal with a field `then` could be taken for a
+      // promise.
+      body: pack(
+        Object.fromEntries([
+          ['if', conditions],
+          ['then', onSuccess],
+          ['else', onFailure],
+        ]),
+      ),
+      effect: hasWrites ? 'once' : 'none',
+      idempotencyKey: idempotencyKeyOf(options),
+      signal,
+      writeTargets,
+      writeOrder: options[writeOrderOption],
+    })
+    return this.#trackWriteInWatches(
+      pendingResponse.then((response) =>
+        requireCompleteOutcome(
+          parseResponse(response, hasWrites, (body) => readTransaction(transaction, body)),
+        ),
+      ),
+    )
+  }
+
+  async *list(store: string, { limit, ...query }: ListQuery): AsyncGenerator<ListedEntry, void, undefined> {
+    if (limit !== undefined && limit <= pageLimits.keys) {
+      const response = await this.#fetchPage(store, { ...query, limit, cursor: undefined })
+      const { entries, cursor } = parseResponse(response, false, (body) => readPage(body, readListedEntry))
+      // A listing with a small limit is requested as one page. If the node has ended that page early, the
+      // client discards it and streams the whole listing. Fetching a second page would be wrong, because all
+      // keys must come from one revision.
+      if (entries.length === limit || cursor === undefined) return yield* entries
+    }
+    const path = `${storePath(store)}/keys${listingQueryString({ ...query, delimiter: undefined, values: query.values ? 'true' : undefined })}`
+    yield* this.#streamRows(path, query, readListedEntry)
+  }
+
+  async page(store: string, query: PageQuery): Promise<Page> {
+    const response = await this.#fetchPage(store, { ...query, values: true })
+    return parseResponse(response, false, (body) =>
+      readPage(body, (row) => listedEntryToEntry(readListedEntry(row))),
+    )
+  }
+
+  children(store: string, { limit: _, ...options }: LevelOptions): AsyncIterable<Child> {
+    return this.#streamRows(
+      `${storePath(store)}/keys${listingQueryString(options)}`,
+      options,
+      (line): Child =>
+        'prefix' in line
+          ? { type: 'prefix', prefix: readString(line, 'prefix') }
+          : { type: 'key', ...readListedEntry(line) },
+    )
+  }
+
+  /**
+   * Counts the keys of a range. The response is requested as a stream, in which the node reports its
+   * progress, because a large count can take longer than the timeout of a request.
+   */
+  async count(store: string, { limit, ...options }: CountOptions): Promise<KeyCount> {
+    const path = `${storePath(store)}/count${listingQueryString({ ...options, reverse: false, limit: limit?.toString() })}`
+    const parse = (line: ResponseFields) => ('counted' in line ? undefined : readBySchema(KeyCount, line))
+    for await (const count of this.#streamRows(path, options, parse)) if (count !== undefined) return count
+    throw new TrivetError('internal', 'The count ended without a result')
+  }
+
+  /** Yields the lines of an NDJSON response up to its `end` line. Rejects if that line is missing. */
+  async *#streamRows<Row>(
+    path: string,
+    { signal }: CallOptions,
+    parse: (line: ResponseFields) => Row,
+  ): AsyncGenerator<Row, void, undefined> {
+    const headers = { Accept: ndjsonType }
+    const response = await this.#requester.send({
+      method: 'GET',
+      path,
+      headers,
+      effect: 'none',
+      streamsResponse: true,
+      signal,
+    })
+    if (response.stream === undefined) throw interruptedListingError(response, 'it has no body')
+    let rowCount = 0
+    try {
+      for await (const text of linesOf(response.stream, {
+        idleTimeoutMs: this.#requester.callTimeoutMs,
+        signal,
+      })) {
+        if (text === '') continue
+        const line = requireFields(JSON.parse(text))
+        if ('error' in line) throw errorFromProblemDocument(requireFields(line['error']), response.endpoint)
+        if (line['end'] === true) {
+          const declaredRowCount = readInteger(line, 'count')
+          if (declaredRowCount !== rowCount)
+            throw interruptedListingError(response, `${rowCount} of ${declaredRowCount} keys arrived`)
+          return
+        }
+        rowCount += 1
+        yield parse(line)
+      }
+    } catch (cause) {
+      signal?.throwIfAborted()
+      if (cause instanceof TrivetError || isProgrammingError(cause)) throw cause
+      this.#requester.reportBrokenStream(response.endpoint)
+      throw interruptedListingError(response, cause instanceof Error ? cause.message : String(cause), cause)
+    }
+    this.#requester.reportBrokenStream(response.endpoint)
+    throw interruptedListingError(response, 'its last line is missing')
+  }
+
+  /** Yields a listing page by page. Each page may be from a different revision. */
+  async *pages(store: string, query: LevelOptions): AsyncGenerator<KeyPage, void, undefined> {
+    let cursor: string | undefined
+    do {
+      const limit = query.limit ?? pageLimits.defaultKeys
+      const page = parseResponseAs(await this.#fetchPage(store, { ...query, limit, cursor }), KeyPage)
+      yield page
+      cursor = page.cursor
+    } while (cursor !== undefined)
+  }
+
+  async history<Result>(
+    request: HistoryRequest,
+    options: CallOptions,
+    parse: (body: ResponseFields) => Result,
+  ): Promise<Result> {
+    return parseResponse(await sendHistoryRequest(this.#requester, request, options), false, parse)
+  }
+
+  async revision(store: string, { signal }: CallOptions): Promise<number> {
+    return readStateRevision(
+      await this.#requester.send({ method: 'GET', path: storePath(store), effect: 'none', signal }),
+    )
+  }
+
+  async clusterId({ signal }: CallOptions): Promise<string> {
+    const response = await this.#requester.send({
+      method: 'GET',
+      path: '/v1/cluster',
+      effect: 'none',
+      signal,
+    })
+    return parseResponse(response, false, (body) => readString(body, 'id'))
+  }
+
+  watch(
+    store: string,
+    options: WatchOptions,
+    onBegin?: (refresh: RefreshWatch) => void,
+  ): AsyncIterable<WatchEvent> {
+    const watcher =
+      this.#watchers.get(store) ??
+      new StoreWatcher(store, this.#requester, (revision) =>
+        this.#requester.readSession.recordRevision(revision),
+      )
+    this.#watchers.set(store, watcher)
+    return watcher.watch(options, onBegin)
+  }
+
+  #fetchPage(
+    store: string,
+    { values, limit, ...query }: PageQuery & Pick<LevelOptions, 'delimiter'> & { readonly values?: boolean },
+  ): Promise<HttpResponse> {
+    const path = `${storePath(store)}/keys${listingQueryString({ ...query, values: values ? 'true' : undefined, limit: String(limit) })}`
+    const headers = { Accept: 'application/json' }
+    return this.#requester.send({ method: 'GET', path, headers, effect: 'none', signal: query.signal })
+  }
+
+  /**
+   * Tells the watches whose stream is not open yet about a write that has just begun. A watch must report
+   * every write that is called after the watch, so its stream may have to begin before this write's revision.
+   */
+  #trackWriteInWatches<WriteResult extends { readonly revision: number }>(
+    write: Promise<WriteResult>,
+  ): Promise<WriteResult> {
+    for (const watcher of this.#watchers.values()) watcher.trackWrite(write)
+    return write
+  }
+
+  #read<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
+    const consistencyParameters = consistencyParametersOf(options)
+    const buildSingleRequest = () =>
+      keyRequest(operation, { method: operation.op === 'get' ? 'GET' : 'HEAD', query: consistencyParameters })
+    // The query string of a batch request applies to all its reads. So a read with consistency options gets a
+    // `batchQueryString`, and shares a batch only with reads that have the same one.
+    const hasDefaultConsistency =
+      options.consistency !== 'stale' &&
+      options.minRevision === undefined &&
+      options.at === undefined &&
+      !options.maxStale
+    const query = hasDefaultConsistency ? undefined : queryString(consistencyParameters)
+    return this.#requester
+      .send({
+        operation,
+        buildUnbatchedRequest: buildSingleRequest,
+        batchQueryString: query,
+        effect: 'none',
+        signal: options.signal,
+      })
+      .then(
+        (response) =>
+          response.batchOperationResult === undefined
+            ? readSingleResult(operation, resultFieldsOfKeyResponse(response))
+            : parseResponse(response, false, (result) => readSingleResult(operation, result)),
+        (error: unknown) => {
+          if (!isMissingKey(error)) throw error
+          return readSingleResult(operation, { found: false, exists: false })
+        },
+      )
+  }
+}
+
+/**
+ * Builds the request for a write that is sent alone. Returns undefined if the write must be sent as a batch
+ * of one.
+ */
+function singleWriteRequest(operation: SingleOperation): HttpRequest | undefined {
+  switch (operation.op) {
+    case 'set': {
+      const { value: body, contentType, ttl, expires, lease } = operation
+      // Nodes of 0.1.0 accept `expires` only in a batch.
+      if (expires !== undefined) return undefined
+      return keyRequest(operation, {
+        method: 'PUT',
+        query: { ttl, lease },
+        headers: { 'Content-Type': contentType },
+        body,
+      })
+    }
+    case 'delete':
+      return keyRequest(operation, { method: 'DELETE' })
+    case 'increment': {
+      const { delta, ttl, expires, lease } = operation
+      // `delta` is always sent as text, because JSON parsers round numbers beyond 2^53.
+      const body = JSON.stringify({ delta: String(delta), ttl, expires, lease })
+      return keyRequest(operation, {
+        method: 'POST',
+        pathAction: 'increment',
+        headers: { 'Content-Type': 'application/json' },
+        body,
+      })
+    }
+    case 'touch':
+      return keyRequest(operation, {
+        method: 'POST',
+        pathAction: 'touch',
+        query: { ttl: operation.ttl, expires: operation.expires, lease: operation.lease },
+      })
+    default:
+      return undefined
+  }
+}
+
+type KeyRequest = {
+  readonly method: HttpRequest['method']
+  readonly pathAction?: string
+  readonly query?: Readonly<Record<string, string | undefined>>
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: NonNullable<HttpRequest['body']>
+}
+
+/** The request that sends the operation alone; undefined when its key does not fit into a URL. */
+function keyRequest(
+  { store, key, ifRevision, ifAbsent }: SingleOperation,
+  { method, pathAction, query = {}, headers = {}, body }: KeyRequest,
+): HttpRequest | undefined {
+  const path = keyPath(store, key)
+  if (path === undefined) return undefined
+  const conditionHeaders = {
+    ...(ifRevision === undefined ? {} : { 'If-Match': `"${ifRevision}"` }),
+    ...(ifAbsent === undefined ? {} : { 'If-None-Match': '*' }),
+  }
+  return {
+    method,
+    path: `${path}${pathAction === undefined ? '' : `/${pathAction}`}${queryString(query)}`,
+    headers: { ...headers, ...conditionHeaders },
+    ...(body === undefined ? {} : { body }),
+  }
+}
+
+function readPage<Item>(body: ResponseFields, parse: (row: ResponseFields) => Item): Page<Item> {
+  const { cursor } = readOptional(body, 'cursor', readString)
+  return { entries: readObjectList(body, 'keys').map(parse), cursor, revision: readInteger(body, 'revision') }
+}
+
+function listingQueryString(
+  query: Omit<LevelOptions, 'limit'> & {
+    readonly values?: string | undefined
+    readonly limit?: string | undefined
+    readonly cursor?: string | undefined
+  },
+): string {
+  const { prefix, start, end, delimiter, reverse, values, limit, cursor } = query
+  return queryString({
+    prefix,
+    start,
+    end,
+    delimiter,
+    reverse: reverse === true ? 'true' : undefined,
+    values,
+    limit,
+    cursor,
+    ...consistencyParametersOf(query),
+  })
+}
+
+/**
+ * The query parameters for a read's consistency. They must come last, because `ReadSession` looks for
+ * `maxStale` at the end of the query.
+ */
+function consistencyParametersOf({
+  at,
+  consistency,
+  minRevision,
+  maxStale,
+}: ReadOptions): Readonly<Record<string, string | undefined>> {
+  return {
+    at: formatPoint(at, 'at'),
+    consistency,
+    minRevision: minRevision === undefined ? undefined : String(minRevision),
+    maxStale: maxStale && at === undefined ? `${maxStaleOf({ maxStale })}ms` : undefined,
+  }
+}
+
+function interruptedListingError(
+  { endpoint }: HttpResponse,
+  reasonText: string,
+  cause?: unknown,
+): TrivetError {
+  return new TrivetError('deadline-exceeded', `The listing from ${endpoint} was interrupted: ${reasonText}`, {
+    cause,
+  })
+}

@@ -1,0 +1,325 @@
+// The state of one watch: its keys, the position up to which it has received all events, and the queue of
+// events that the application (the reader) has not read yet.
+
+import { RevisionEndMarker, type StreamEvent } from '../../model/revision-ends.ts'
+import type { WatchEvent, WatchOptions } from '../../model/types.ts'
+import { hasIsolatedRequests, withResolvers } from '../../support/runtime.ts'
+import { sleep } from '../../support/sleep.ts'
+import { isPositionAfter, parsePosition, type WatchPosition } from './position.ts'
+
+/** The maximum number of bytes of keys and values that may wait for the reader. */
+const maxQueuedBytes = 4 * 1024 * 1024
+
+/**
+ * How long a new watch waits for its client's concurrent writes to end, in order to choose its starting
+ * revision. Only Cloudflare Workers need a limit, because there the write of a cancelled request never ends.
+ */
+const maxWriteWaitMs = hasIsolatedRequests ? 10_000 : Number.POSITIVE_INFINITY
+
+/** The maximum number of prefixes and keys that one stream may name. */
+export const maxFilters = 64
+
+/** The keys of a watch: all of them when no prefix or key is given. */
+export class KeyFilter {
+  readonly #prefixes: ReadonlySet<string>
+  readonly #keys: ReadonlySet<string>
+
+  constructor(prefixes: Iterable<string>, keys: Iterable<string>) {
+    this.#prefixes = new Set(prefixes)
+    this.#keys = new Set(keys)
+  }
+
+  get matchesAllKeys(): boolean {
+    return (this.#prefixes.size === 0 && this.#keys.size === 0) || this.#prefixes.has('')
+  }
+
+  get queryParameters(): readonly (readonly [name: 'prefix' | 'key', value: string])[] {
+    if (this.matchesAllKeys) return []
+    const prefixes = Array.from(this.#prefixes, (prefix) => ['prefix', prefix] as const)
+    return [...prefixes, ...Array.from(this.#keys, (key) => ['key', key] as const)]
+  }
+
+  matches(key: string): boolean {
+    if (this.matchesAllKeys || this.#keys.has(key)) return true
+    for (const prefix of this.#prefixes) if (key.startsWith(prefix)) return true
+    return false
+  }
+
+  includes(other: KeyFilter): boolean {
+    if (this.matchesAllKeys) return true
+    if (other.matchesAllKeys) return false
+    return other.queryParameters.every(([name, value]) =>
+      name === 'key' ? this.matches(value) : [...this.#prefixes].some((prefix) => value.startsWith(prefix)),
+    )
+  }
+}
+
+/**
+ * Returns a filter that covers all these filters. Undefined if it would have more prefixes and keys than a
+ * stream allows.
+ */
+export function combineFilters(filters: readonly KeyFilter[]): KeyFilter | undefined {
+  if (filters.some(({ matchesAllKeys }) => matchesAllKeys)) return new KeyFilter([], [])
+  const parameters = filters.flatMap((filter) => filter.queryParameters)
+  const valuesOfParameter = (parameterName: 'prefix' | 'key'): string[] =>
+    parameters.filter(([name]) => name === parameterName).map(([, value]) => value)
+  const combinedFilter = new KeyFilter(valuesOfParameter('prefix'), valuesOfParameter('key'))
+  return combinedFilter.queryParameters.length > maxFilters ? undefined : combinedFilter
+}
+
+type QueuedEvent = { readonly event: WatchEvent; readonly bytes: number }
+
+/** The stream that serves a watch. */
+type ServingStream = {
+  /** Tells the stream that the watch has ended. */
+  removeWatch(): void
+  reopenIfCaughtUp(): void
+}
+
+export class Subscription {
+  readonly filter: KeyFilter
+  /**
+   * Whether this watch may share a stream with other watches. It becomes false when a shared stream is
+   * refused, as for a URL that is too long, because the next shared stream would be refused too.
+   */
+  mayShareStream = true
+  #position: WatchPosition | undefined
+  /**
+   * Where the next stream begins when there is no position yet: with a snapshot, or with the changes from now
+   * on.
+   */
+  #startMode: 'now' | 'snapshot'
+  /** Whether the reader has part of a snapshot that is not complete yet. */
+  #isInSnapshot = false
+  /**
+   * The id of the watched store, which changes if the store is dropped and created again. Undefined until a
+   * node has sent it.
+   */
+  #storeId: string | undefined
+  readonly #revisionEnds = new RevisionEndMarker((event) => this.#enqueueEvent(event))
+  readonly #queue: QueuedEvent[] = []
+  #queuedBytes = 0
+  #failure: { readonly error: unknown } | undefined
+  #isDetachedAsTooSlow = false
+  #hasOpenedStream = false
+  #wakeReader: (() => void) | undefined
+  #wakeStream: (() => void) | undefined
+  #stream: ServingStream | undefined
+  /**
+   * Tracks the writes that the client has begun since this watch was created, because the watch must report
+   * them. It has the number of those in flight, and the lowest revision of those that have finished.
+   */
+  readonly #writesSinceCreation = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
+
+  constructor({ prefix = [], key = [], from, snapshot }: WatchOptions) {
+    this.filter = new KeyFilter([prefix].flat(), [key].flat())
+    this.#position = from === undefined ? undefined : parsePosition(String(from))
+    this.#startMode = snapshot === true ? 'snapshot' : 'now'
+  }
+
+  /** All events up to this position have been queued for the reader. */
+  get position(): WatchPosition | undefined {
+    return this.#position
+  }
+
+  get wantsSnapshot(): boolean {
+    return this.#position === undefined && this.#startMode === 'snapshot'
+  }
+
+  get startsAtCurrentRevision(): boolean {
+    return this.#position === undefined && this.#startMode === 'now'
+  }
+
+  get isQueueFull(): boolean {
+    return this.#queuedBytes > maxQueuedBytes
+  }
+
+  get isQueueEmpty(): boolean {
+    return this.#queue.length === 0
+  }
+
+  /** Whether a stream has ever been open for this watch. */
+  get hasOpenedStream(): boolean {
+    return this.#hasOpenedStream
+  }
+
+  /** Whether the watch was taken off its stream because its reader was too slow. */
+  get isDetachedAsTooSlow(): boolean {
+    return this.#isDetachedAsTooSlow
+  }
+
+  // ── for the stream ───────────────────────────────────────────────────────────────────────────────────────────
+
+  /** Records that a stream now serves this watch. */
+  attachTo(stream: ServingStream): void {
+    this.#isDetachedAsTooSlow = false
+    this.#stream = stream
+  }
+
+  /**
+   * Must be called before each new stream of this watch is opened. If the previous stream broke during a
+   * snapshot, the reader gets a `reset` event, because the keys that it has received may have been deleted
+   * since.
+   */
+  prepareForNewStream(): void {
+    if (this.#isInSnapshot) this.#enqueueEvent({ type: 'reset' })
+    this.#isInSnapshot = false
+  }
+
+  /**
+   * Records that a stream is open. Returns false if the store was dropped and created again since the
+   * previous stream.
+   */
+  recordOpenStream(storeId: string | undefined): boolean {
+    this.#hasOpenedStream = true
+    if (this.#position === undefined) this.#storeId = storeId
+    else this.#storeId ??= storeId
+    return storeId === undefined || storeId === this.#storeId
+  }
+
+  /**
+   * Records a write that the client has begun after this watch was created. The watch must report that write,
+   * even if its stream opens later.
+   */
+  trackWrite(write: Promise<{ readonly revision: number }>): void {
+    const writesSinceCreation = this.#writesSinceCreation
+    const onWriteEnded = (revision: number): void => {
+      writesSinceCreation.inFlight -= 1
+      writesSinceCreation.minRevision = Math.min(writesSinceCreation.minRevision, revision)
+    }
+    writesSinceCreation.inFlight += 1
+    // A failed write has no event that the watch could miss.
+    write.then(
+      ({ revision }) => onWriteEnded(revision),
+      () => onWriteEnded(Number.POSITIVE_INFINITY),
+    )
+  }
+
+  /**
+   * Chooses the starting position of a watch that begins "now", after its first stream has opened at
+   * `revision`. The client may have written a key between creating the watch and the opening of the stream.
+   * The stream would miss that write, so the position is then set before the write. Resolves with true in
+   * that case, and the caller must reopen the stream.
+   */
+  async chooseStartPosition(revision: number): Promise<boolean> {
+    const deadline = performance.now() + maxWriteWaitMs
+    // Polls instead of awaiting the writes, because in Cloudflare Workers a request must not await the
+    // promise of another request.
+    while (this.#writesSinceCreation.inFlight > 0 && performance.now() < deadline) await sleep(2, undefined)
+    const startRevision = Math.min(this.#writesSinceCreation.minRevision - 1, revision)
+    this.#position = { revision: startRevision }
+    return startRevision < revision
+  }
+
+  /**
+   * Queues an event for the reader, if the event is new and matches the filter. `position` is undefined for
+   * the keys of a snapshot. `reportsRevisionEnds` is true if the node reports the end of a revision at once.
+   */
+  deliver(event: StreamEvent, position: WatchPosition | undefined, reportsRevisionEnds: boolean): void {
+    const isForThisWatch = event.type === 'progress' || this.filter.matches(event.key)
+    if (position === undefined) {
+      if (!isForThisWatch) return
+      this.#isInSnapshot = true
+      this.#enqueueEvent(event)
+      return
+    }
+    if (this.#position !== undefined && !isPositionAfter(position, this.#position)) {
+      // Drops an event that the reader has already got, as happens when a stream resumes from an earlier
+      // position. A `progress` event at exactly the watch's position is kept, because it tells a new watch
+      // that it has caught up.
+      if (event.type !== 'progress' || isPositionAfter(this.#position, position)) return
+    }
+    this.#position = position
+    this.#isInSnapshot = false
+    this.#revisionEnds.process(event, { isForThisWatch, reportsRevisionEnds })
+  }
+
+  /** Starts again with a snapshot, because the server no longer has the next events. */
+  reset(): void {
+    this.#position = undefined
+    this.#startMode = 'snapshot'
+    this.#isInSnapshot = false
+    this.#revisionEnds.flush()
+    this.#enqueueEvent({ type: 'reset' })
+  }
+
+  fail(error: unknown): void {
+    this.#revisionEnds.flush()
+    this.#failure = { error }
+    this.#wakeReader?.()
+  }
+
+  detachAsTooSlow(): void {
+    this.#isDetachedAsTooSlow = true
+    this.#stream = undefined
+    this.#wakeReader?.()
+  }
+
+  /** Resolves when the queue has space for more events. Rejects with the signal's reason. */
+  async waitForCapacity(signal: AbortSignal): Promise<void> {
+    while (this.isQueueFull) {
+      signal.throwIfAborted()
+      const { promise, resolve, reject } = withResolvers<void>()
+      const onAbort = (): void => reject(signal.reason)
+      this.#wakeStream = resolve
+      signal.addEventListener('abort', onAbort, { once: true })
+      await promise.finally(() => signal.removeEventListener('abort', onAbort))
+    }
+  }
+
+  // ── for the reader ───────────────────────────────────────────────────────────────────────────────────────────
+
+  /**
+   * Resolves with the next event. Rejects with the signal's reason, or, once the queue is empty, with the
+   * error that ended the watch.
+   */
+  async next(signal: AbortSignal | undefined): Promise<WatchEvent> {
+    for (;;) {
+      signal?.throwIfAborted()
+      const queuedEvent = this.#queue.shift()
+      if (queuedEvent !== undefined) {
+        this.#queuedBytes -= queuedEvent.bytes
+        if (!this.isQueueFull) this.#wakeStream?.()
+        return queuedEvent.event
+      }
+      if (this.#failure !== undefined) throw this.#failure.error
+      const { promise, resolve, reject } = withResolvers<void>()
+      const onAbort = (): void => reject(signal?.reason)
+      this.#wakeReader = resolve
+      signal?.addEventListener('abort', onAbort, { once: true })
+      await promise.finally(() => signal?.removeEventListener('abort', onAbort))
+    }
+  }
+
+  leaveStream(): void {
+    this.#stream?.removeWatch()
+    this.#stream = undefined
+  }
+
+  /** Reopens the watch's stream, to get a `progress` event at once. */
+  reopenStream(): void {
+    this.#stream?.reopenIfCaughtUp()
+  }
+
+  #enqueueEvent(event: WatchEvent): void {
+    // A new `progress` event replaces an unread `progress` event directly before it, because it reports a
+    // revision that is at least as high.
+    if (event.type === 'progress' && this.#queue.at(-1)?.event.type === 'progress') this.#queue.pop()
+    const bytes = estimateEventBytes(event)
+    this.#queue.push({ event, bytes })
+    this.#queuedBytes += bytes
+    this.#wakeReader?.()
+  }
+}
+
+function estimateEventBytes(event: WatchEvent): number {
+  switch (event.type) {
+    case 'set':
+      return 200 + event.key.length + event.value.length
+    case 'delete':
+    case 'expire':
+      return 200 + event.key.length
+    default:
+      return 0
+  }
+}

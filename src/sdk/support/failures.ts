@@ -1,0 +1,46 @@
+// Classifies errors: a refusal by Trivet, a temporary outage that a retry may outlast, or a bug in the
+// caller's code.
+
+import type { TrivetError } from '../../protocol/errors.ts'
+import { isInstance } from './runtime.ts'
+
+/**
+ * Whether the error is a `TrivetError`. It compares the error's name instead of using `instanceof`. An
+ * application may load both the CommonJS and the ES module build of the SDK, and each build has its own
+ * class.
+ */
+export function isTrivetError(error: unknown): error is TrivetError {
+  return error instanceof Error && error.name === 'TrivetError'
+}
+
+/** Whether the cluster was unavailable or busy, so that an idempotent call may succeed later. */
+export function isTransient(error: unknown): boolean {
+  return isTrivetError(error) && (error.retryable || error.outcome === 'unknown')
+}
+
+/** For each error that a node has sent, the revision that the node had reached when it sent the error. */
+export const nodeRevisionByError = new WeakMap<TrivetError, number>()
+
+/**
+ * Tells a programming error from a network failure, which `fetch` both reports as a `TypeError`. The pattern
+ * matches the messages that JavaScript engines and web APIs use for programming errors. Network failures
+ * cannot be matched instead, because their messages differ by runtime and language.
+ */
+const programmingErrorPattern =
+  /is not (a function|a constructor|an object|(async )?iterable)|^cannot (read|set|assign|convert|destructure|mix|use|add) |^can't access|is (undefined|null|locked|unusable)|^assignment to|illegal invocation|^failed to (execute|construct|parse)|invalid (header|url)/i
+
+/** Matches the messages of the plain errors that Cloudflare's workerd throws when it is used wrongly. */
+const workerdMisusePattern = /^Disallowed operation|^Cannot perform I\/O|is not implemented/
+
+/**
+ * Whether an error of `fetch` or of a stream is a bug or a missing feature of the runtime. Such an error is
+ * never retried.
+ */
+export function isProgrammingError(error: unknown): boolean {
+  if (!isInstance(error, 'Error') || isTrivetError(error)) return false
+  const { name, message, cause } = error as Error
+  const code: unknown = Object(error).code ?? Object(cause).code
+  if (typeof code === 'string') return /^(UND_)?ERR_INVALID_(ARG|URL|CHAR|HTTP_TOKEN|THIS)/.test(code)
+  if (name === 'TypeError') return programmingErrorPattern.test(message) || workerdMisusePattern.test(message)
+  return name === 'ReferenceError' || name === 'RangeError' || workerdMisusePattern.test(message)
+}

@@ -1,0 +1,61 @@
+// Tracks whether a client, an embedded node or a store handle is still open. Closing a scope ends its watches
+// and releases its locks.
+
+import { TrivetError } from '../../protocol/errors.ts'
+import { anySignal } from './runtime.ts'
+
+type Cleanup = (reason: TrivetError) => Promise<unknown>
+
+export class LifecycleScope {
+  readonly #aborter = new AbortController()
+  readonly #parent: LifecycleScope | undefined
+  readonly #cleanups = new Set<Cleanup>()
+  /**
+   * Combines this scope's abort signal with the parent's. It is created only when it is first read, because
+   * the parent's signal keeps a reference to it, and most store handles never need it.
+   */
+  #signal: AbortSignal | undefined
+
+  constructor(parent?: LifecycleScope) {
+    this.#parent = parent
+  }
+
+  /** Aborts with `invalid-store` when this scope or its parent is closed. */
+  get signal(): AbortSignal {
+    this.#signal ??= anySignal(this.#aborter.signal, this.#parent?.signal)
+    return this.#signal
+  }
+
+  throwIfClosed(): void {
+    this.#aborter.signal.throwIfAborted()
+    this.#parent?.throwIfClosed()
+  }
+
+  /** The scope of the client or node that this scope belongs to. */
+  get root(): LifecycleScope {
+    return this.#parent?.root ?? this
+  }
+
+  /**
+   * Registers `cleanup` to run whenever this scope or its parent is closed. Returns a function that
+   * unregisters it.
+   */
+  onClose(cleanup: Cleanup): () => void {
+    const removeFromParent = this.#parent?.onClose(cleanup)
+    this.#cleanups.add(cleanup)
+    return () => {
+      this.#cleanups.delete(cleanup)
+      removeFromParent?.()
+    }
+  }
+
+  /**
+   * Closes the scope, and waits for its cleanups. Later calls fail with the message "SUBJECT is closed",
+   * where `subject` is a text such as `The client`.
+   */
+  async close(subject: string): Promise<void> {
+    const reason = new TrivetError('invalid-store', `${subject} is closed`)
+    this.#aborter.abort(reason)
+    await Promise.all(Array.from(this.#cleanups, (cleanup) => cleanup(reason)))
+  }
+}

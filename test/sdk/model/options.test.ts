@@ -1,0 +1,145 @@
+// How calls treat options that they do not support, and what `connect` takes from the environment.
+
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { connect, op } from '../../../src/sdk/index.ts'
+import { fakeStore, inHours } from '../../support/fake-cluster.ts'
+
+const { client, store, server } = await fakeStore()
+
+/** Casts options to what an application without TypeScript could pass. */
+const untyped = (options: unknown) => options as never
+
+afterEach(() => {
+  vi.unstubAllEnvs()
+  vi.restoreAllMocks()
+})
+
+describe('an unsupported option', () => {
+  it.each<[string, (options: never) => unknown, Record<string, unknown>]>([
+    ['set', (options) => store.set('k', '', options), { expirationTtl: 60 }],
+    ['set', (options) => store.set('k', '', options), { NX: true }],
+    ['setJson', (options) => store.setJson('k', 1, options), { TTL: 60 }],
+    ['get', (options) => store.getText('k', options), { revision: 3 }],
+    ['get', (options) => store.get('k', options), { timeout: '1s' }],
+    ['delete', (options) => store.delete('k', options), { dryRun: true }],
+    ['deleteMany', (options) => store.deleteMany(['k'], options), { ifRevision: 3 }],
+    ['deleteRange', (options) => store.deleteRange({ all: true }, options), { dry_run: true }],
+    ['deleteRange', (options) => store.deleteRange({ prefix: 'k', ...(options as object) }), { limit: 1 }],
+    ['setMany', (options) => store.setMany([['k', '']], options), { ifAbsent: true }],
+    [
+      'setMany',
+      (options) => store.setMany([{ key: 'k', value: '', ...(options as object) }]),
+      { ifAbsent: true },
+    ],
+    ['update', (options) => store.update('k', () => '', options), { idempotencyKey: 'a' }],
+    ['swap', (options) => store.cas('k').swap('', options), { ifAbsent: true }],
+    ['getKeys', (options) => Array.fromAsync(store.getKeys(options)), { cursor: 'a' }],
+    ['list', (options) => store.list(options), { gt: 'a' }],
+    ['watch', (options) => store.watch(options), { startRevision: 3 }],
+    ['lock', (options) => store.lock('k', options), { timeout: '1s' }],
+    ['op.set', (options) => op.set(store, 'k', '', options), { ifRevision: 3 }],
+    ['transact', (options) => client.transact(() => {}, options), { dryRun: true }],
+    ['commit', (options) => client.transaction().commit(options), { dryRun: true }],
+    ['dropStore', (options) => client.dropStore('default', options), { dryRun: true }],
+    ['createStore', (options) => client.createStore({ name: 'a', ...(options as object) }), { maxAge: 5 }],
+    ['connect', (options) => connect(options), { url: server.url }],
+  ])(
+    'a method refuses an unsupported option before it sends anything: %s (case %#)',
+    async (_, call, options) => {
+      const [field] = Object.keys(options)
+      await expect(async () => call(untyped(options))).rejects.toMatchObject({
+        code: 'invalid-request',
+        field,
+      })
+      expect(server.seen).toEqual([])
+    },
+  )
+
+  it("when given another database's option, such as Redis's ex, the error names the equivalent option in Trivet", async () => {
+    await expect(store.set('k', '', untyped({ ex: 60 }))).rejects.toThrow(
+      'ex is not an option of set; Trivet uses ttl for that',
+    )
+    await expect(store.set('k', '', untyped(60))).rejects.toThrow('must be an object')
+    await expect(store.setJson('k', '', untyped('EX'))).rejects.toThrow('must be an object')
+  })
+
+  it('an unsupported option is accepted if it is false or undefined, and an unknown option causes one warning', async () => {
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+    await store.set('k', '', untyped({ dryRun: false, limit: undefined, maxStale: '1s' }))
+    await store.setMany((await store.list()).entries)
+    expect(warn).not.toHaveBeenCalled()
+    await store.set('k', 'v', untyped({ requestedBy: 'ann' }))
+    expect(await store.getText('k', untyped({ requestedBy: 'ann' }))).toBe('v')
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('requestedBy is not an option of set')]])
+  })
+})
+
+it('setMany uses its ttl and contentType for the entries that have none of their own', async () => {
+  await store.setMany(
+    [
+      ['a', ''],
+      { key: 'b', value: '' },
+      { key: 'c', value: '', expires: Date.now() + 7_200_000, contentType: 'text/own' },
+    ],
+    { ttl: '1h', contentType: 'text/all' },
+  )
+  const common = { expires: inHours(1), contentType: 'text/all' }
+  expect((await store.list()).entries).toMatchObject([
+    common,
+    common,
+    { expires: inHours(2), contentType: 'text/own' },
+  ])
+})
+
+it('with large values, list() returns a page shorter than its limit, while entries() fetches pages until the limit', async () => {
+  const keys = ['a', 'b', 'c', 'd', 'e', 'f']
+  await store.setMany(keys.map((key) => [key, new Uint8Array(1024 * 1024)]))
+  const { entries, cursor } = await store.list({ limit: 5 })
+  expect([entries.length, (await store.list({ cursor })).entries.length]).toEqual([4, 2])
+  expect(await Array.fromAsync(store.entries({ limit: 5 }), ({ key }) => key)).toEqual(keys.slice(0, 5))
+})
+
+it('returns the expiry of a token as an ISO 8601 string, as existing applications expect', async () => {
+  await client.mintToken({ name: 'web', stores: ['default'], ttl: '1h' })
+  const expires = (await client.tokens()).find(({ name }) => name === 'web')?.expires
+  expect(new Date(expires ?? 0)).toEqual(inHours(1))
+  expect(expires).toMatch(/Z$/)
+})
+
+it("update() tells the caller to upgrade the cluster if an older node rejects ttl: 'keep'", async () => {
+  await store.set('k', '')
+  const refusal = { code: 'invalid-request', detail: 'ttl must be a duration', field: 'ttl' }
+  await using old = connect({
+    endpoints: [server.url],
+    token: 'secret',
+    fetch: async (url, init) =>
+      url.includes('ttl=keep') ? Response.json(refusal, { status: 400 }) : fetch(url, init),
+  })
+  await expect(old.store('default').update('k', () => 'v')).rejects.toThrow('upgrade the cluster')
+})
+
+describe('connect', () => {
+  it('reads TRIVET_ENDPOINTS and TRIVET_TOKEN, but does not use TRIVET_TOKEN if the caller passes endpoints', async () => {
+    vi.stubEnv('TRIVET_ENDPOINTS', ` ${server.url}, `)
+    vi.stubEnv('TRIVET_TOKEN', 'secret\n')
+    vi.stubEnv('TRIVET_CA', '')
+    await using found = connect()
+    await using narrow = connect({ token: 'narrow' })
+    expect([(await found.me()).principal.name, (await narrow.me()).principal.name]).toEqual([
+      'admin',
+      'narrow',
+    ])
+    await using given = connect({ endpoints: [server.url] })
+    await expect(given.me()).rejects.toMatchObject({ code: 'unauthenticated' })
+  })
+
+  it('names the environment variable that is missing or invalid', () => {
+    vi.stubEnv('TRIVET_ENDPOINTS', '')
+    expect(() => connect()).toThrow('TRIVET_ENDPOINTS')
+    vi.stubEnv('TRIVET_ENDPOINTS', server.url)
+    vi.stubEnv('TRIVET_CA', import.meta.dirname)
+    expect(() => connect()).toThrow('TRIVET_CA must be the path of a readable PEM file')
+    vi.stubEnv('TRIVET_CA', import.meta.filename)
+    expect(() => connect()).toThrow(expect.objectContaining({ field: 'ca' }))
+  })
+})

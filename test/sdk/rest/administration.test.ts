@@ -1,0 +1,81 @@
+// The administrative calls of a client: stores, tokens and apps.
+
+import { expect, it } from 'vitest'
+import { connect } from '../../../src/sdk/index.ts'
+import { AppClient } from '../../../src/sdk/mattermost.ts'
+import { fakeStore, inHours } from '../../support/fake-cluster.ts'
+
+const { api, server, client } = await fakeStore()
+
+const sent = () =>
+  server.seen.map(({ method, path, body }) => ({
+    what: `${method} ${path}`,
+    body: body.length === 0 ? undefined : JSON.parse(body.toString()),
+  }))
+
+const me = (token: string) => connect({ endpoints: [api.url], token }).me()
+
+it('creates and drops stores', async () => {
+  await client.createStore({ name: 'carts', ttl: 3_600_000, maxValueBytes: 65_536 })
+  await client.createStore({ name: 'plain' })
+  await client.dropStore('plain')
+  expect(sent()).toEqual([
+    { what: 'POST /v1/stores', body: { name: 'carts', ttl: '1h', maxValueBytes: 65_536 } },
+    { what: 'POST /v1/stores', body: { name: 'plain' } },
+    { what: 'DELETE /v1/stores/plain', body: undefined },
+  ])
+  expect(await client.stores()).toMatchObject([
+    { name: 'default' },
+    { name: 'carts', ttl: '1h', maxValueBytes: 65_536 },
+  ])
+})
+
+it('mintToken creates one token and returns its secret, even if the first response is lost', async () => {
+  const on = ({ path }: { readonly path: string }): boolean => path === '/v1/tokens'
+  server.faults.push({ type: 'cutAfter', on })
+  const stores = ['carts', { store: 'logs', access: 'read', prefix: 'a/' }] as const
+  const { name, secret, expires } = await client.mintToken({ name: 'cart', stores, mint: true, ttl: '1d' })
+  expect([name, secret]).toEqual(['cart', expect.stringMatching(/^trv_[\w-]{43}$/)])
+  expect(expires).toEqual(inHours(24))
+  const request = { what: 'POST /v1/tokens', body: { name: 'cart', stores, mint: true, ttl: '1d', secret } }
+  expect(sent()).toEqual([request, request])
+  expect((await me(secret)).principal.name).toBe('cart')
+})
+
+it('mintToken sends a secret that the caller has chosen, for admin, monitor and app tokens', async () => {
+  const secret = 'a-secret-of-twenty-characters-and-more'
+  await client.mintToken({ name: 'a', admin: true, secret: `a${secret}` })
+  await client.mintToken({ name: 'm', monitor: true, secret: `m${secret}`, ttl: 'none' })
+  await client.mintToken({ name: 'u', app: 'wiki', user: 'u'.repeat(26), secret })
+  expect(sent().map(({ body }) => body)).toEqual([
+    { name: 'a', admin: true, secret: `a${secret}` },
+    { name: 'm', monitor: true, secret: `m${secret}` },
+    { name: 'u', app: 'wiki', user: 'u'.repeat(26), secret },
+  ])
+})
+
+it('revokes and rotates tokens, and does not retry a rotation whose response is lost', async () => {
+  await api.client.mintToken({ name: 'web', stores: ['default'] })
+  await expect(client.revokeToken('a/b')).rejects.toMatchObject({ outcome: 'none' })
+  const rotated = await client.rotateToken('web', { overlap: '1h' })
+  expect(rotated).toEqual({ name: 'web', secret: expect.any(String), expires: inHours(1) })
+  expect((await me(rotated.secret)).principal.name).toBe('web')
+  expect(sent()).toEqual([
+    { what: 'DELETE /v1/tokens/a%2Fb', body: undefined },
+    { what: 'POST /v1/tokens/web/rotate', body: { overlap: '1h' } },
+  ])
+  server.faults.push({ type: 'cutAfter' })
+  await expect(client.rotateToken('web')).rejects.toMatchObject({ code: 'outcome-unknown' })
+  expect(sent()).toHaveLength(3)
+  await client.revokeToken('web')
+  expect((await client.tokens()).map(({ name }) => name)).not.toContain('web')
+})
+
+it('lists tokens and apps, and removes an app', async () => {
+  expect(await client.tokens()).toContainEqual({ name: 'admin', principal: { type: 'admin' }, grants: [] })
+  const { secret } = await client.mintToken({ name: 'bot', app: 'jira', bot: 'b'.repeat(26) })
+  await AppClient.asBot({ mattermost_site_url: api.url, bot_access_token: secret }).kvSet('', 'k', 1)
+  expect(await client.apps()).toContainEqual({ id: 'jira', keys: 1, bytes: expect.any(Number) })
+  await client.removeApp('jira')
+  expect((await client.apps()).map(({ id }) => id)).not.toContain('jira')
+})
