@@ -135,7 +135,7 @@ describe('the tables of docs/internals/imports.md', () => {
     expect(idle).toEqual([])
   })
 
-  it.each(['store', 'node'])(
+  it.each(['store', 'node', 'sdk'])(
     'within a folder of src, each module imports only the modules that imports.md lists after it: %s',
     (folder) => {
       const modules = rowsUnder(`module of \`src/${folder}\``).map(([module]) => names(module)[0] ?? '')
@@ -149,7 +149,7 @@ describe('the tables of docs/internals/imports.md', () => {
     },
   )
 
-  it.each(['store', 'node', 'api'])(
+  it.each(['store', 'node', 'api', 'sdk'])(
     'there is no import cycle among the modules and files of src/%s',
     (folder) => {
       const edges = new Map<string, Set<string>>()
