@@ -5,7 +5,12 @@ import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { describeHolders, type UpgradeDescription } from '../../protocol/upgrade.ts'
 
 /** The release that introduced each command version. */
-const releaseByCommandVersion: Readonly<Record<number, string>> = { 7: '0.2.0', 8: '0.3.0', 9: '0.4.0' }
+const releaseByCommandVersion: Readonly<Record<number, string>> = {
+  7: '0.2.0',
+  8: '0.3.0',
+  9: '0.4.0',
+  10: '0.5.0',
+}
 
 /**
  * The values of `wayBack`, the status field that says whether a downgrade is still possible. If the nodes

@@ -4,13 +4,13 @@
 // command that they know. No member proposes a command before all members understand its version.
 
 /** The highest command version that this build writes and understands. */
-export const commandVersion = 10
+export const commandVersion = 11
 
 /**
  * The command version of the previous release. A cluster that is bootstrapped with `--hold-upgrade` starts at
  * this version.
  */
-export const previousCommandVersion = 9
+export const previousCommandVersion = 10
 
 /**
  * A new cluster starts with this command version if one of its initial members lacks the feature

@@ -246,6 +246,7 @@ describe('the bootstrap of a cluster', () => {
   )
 
   it.each([
+    { version: 11, settings: { maxKeys: 1 }, bootstrapState: { bootstrapRecord: { commandVersion: 11 } } },
     { version: 10, settings: { maxKeys: 1 }, bootstrapState: { bootstrapRecord: { commandVersion: 10 } } },
     { version: 9, settings: { maxKeys: 1 }, bootstrapState: { bootstrapRecord: { commandVersion: 9 } } },
     { version: 8, settings: { maxKeys: 1 }, bootstrapState: { bootstrapRecord: { commandVersion: 8 } } },
