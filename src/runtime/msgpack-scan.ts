@@ -14,9 +14,10 @@ export type ScanRules = {
   readonly maxValues?: number
   /**
    * Makes the scan report where certain fields are in the input, so that the caller can decode them
-   * separately. The selected fields have this name, and are in maps at this nesting depth.
+   * separately. The selected fields have this name, and are in maps at one of these nesting depths.
+   * No field is selected within a selected field.
    */
-  readonly fieldSelector?: { readonly name: Buffer; readonly depth: number }
+  readonly fieldSelector?: { readonly name: Buffer; readonly depths: readonly number[] }
   /**
    * If true, the scan refuses strings that are not valid UTF-8, and fields called `__proto__`. A decoder
    * would silently change such strings and field names.
@@ -48,6 +49,7 @@ type ScanState = {
   valueCount: number
   /** How many of the counted values are inside the fields that `ScanRules.fieldSelector` selects. */
   valuesInSelectedFields: number
+  isInSelectedField: boolean
   readonly selectedFieldRanges: { readonly start: number; readonly end: number }[]
 }
 
@@ -65,6 +67,7 @@ export function scanPlainData(source: Buffer, start: number, rules: ScanRules): 
     maxValues,
     valueCount: 0,
     valuesInSelectedFields: 0,
+    isInSelectedField: false,
     selectedFieldRanges: [],
   }
   const end = scanValue(scan, start, 0)
@@ -152,7 +155,8 @@ function scanItems(
       }
       offset = end
       if (
-        rules.fieldSelector?.depth === items.depth &&
+        !scan.isInSelectedField &&
+        rules.fieldSelector?.depths.includes(items.depth) &&
         stringEquals(source, typeByte, nameRange, rules.fieldSelector.name)
       ) {
         offset = scanSelectedField(scan, offset, items.depth + 1)
@@ -188,7 +192,9 @@ function stringHeaderSize(typeByte: number): number {
 /** Scans the value of a field that `ScanRules.fieldSelector` selects, and records its byte range. */
 function scanSelectedField(scan: ScanState, start: number, depth: number): number {
   const valuesBefore = scan.valueCount
+  scan.isInSelectedField = true
   const end = scanValue(scan, start, depth)
+  scan.isInSelectedField = false
   scan.valuesInSelectedFields += scan.valueCount - valuesBefore
   scan.selectedFieldRanges.push({ start, end })
   return end

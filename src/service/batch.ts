@@ -1,35 +1,22 @@
 // Executes a batch: a list of reads and writes that a client sends in one request. Each operation succeeds or
-// fails on its own. Only operations on the same key keep their order.
+// fails on its own. Only operations that overlap keep their order.
 
+import assert from 'node:assert/strict'
 import { encodedSize, responseCost, resultOverheadBytes } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { StaleReadLimits, WriteTiming } from '../node/node-api.ts'
+import type { CommandResult, StaleReadLimits, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { AccessTarget } from '../store/model/grants.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
-import { type BatchIdempotency, idempotencyInBatch } from './idempotency.ts'
+import { type BatchItem, isRead, parseItems, splitIntoSteps } from './batch-items.ts'
+import { BatchWrites, type WriteResponse } from './batch-writes.ts'
+import type { BatchIdempotency } from './idempotency.ts'
 import type { InputDialect } from './input/input.ts'
-import { checkKey } from './limits.ts'
-import {
-  type KeyOperation,
-  type KeyWrite,
-  type Response,
-  responseOfRead,
-  responseOfResult,
-} from './operations.ts'
-import {
-  isWrite,
-  parseList,
-  parseStandaloneOperation,
-  rawTargetOf,
-  type StandaloneOperation,
-  targetOf,
-} from './parse.ts'
+import { type KeyOperation, type KeyWrite, responseOfRead } from './operations.ts'
+import { isWrite } from './parse.ts'
 import type { Permit } from './permit.ts'
 import { invalid, requireTrivetError, resultTooLarge, withOperationPosition } from './refusals.ts'
 import type { Service } from './service.ts'
-import type { PermittedWrite, WriteReply } from './writes.ts'
 
 type BatchOptions = {
   readonly dialect: InputDialect
@@ -41,12 +28,14 @@ type BatchOptions = {
    * stale.
    */
   readonly staleness?: StaleReadLimits | undefined
-  /** Reserves the memory for the values in the results. */
-  readonly reservation: Reservation
+  /** The body's field `ordered`. A batch in a session is always ordered. */
+  readonly isOrdered: boolean
+  /** Opens a reservation of memory for values in the results. */
+  readonly openReservation: () => Reservation
 }
 
 /** The result of one operation. `replayed` is true if the operation is a write that was a retry. */
-export type BatchResult = { readonly response: Response | TrivetError; readonly replayed: boolean }
+export type BatchResult = { readonly response: WriteResponse | TrivetError; readonly replayed: boolean }
 
 type BatchReply = {
   /** One result for each operation, in the order of the operations. */
@@ -57,23 +46,11 @@ type BatchReply = {
   readonly replayed: boolean
 }
 
-/**
- * One operation of the batch. `operationOrError` is the parsed operation, or the error if the operation is
- * malformed. The client gets that error only if its token may access `target`. Otherwise it gets the
- * authorization error.
- */
-type BatchItem = {
-  readonly position: number
-  readonly target: AccessTarget | undefined
-  readonly operationOrError: StandaloneOperation | TrivetError
-}
-
 type BatchRead = {
   readonly position: number
   readonly permit: Permit
   readonly operation: Exclude<KeyOperation, KeyWrite>
 }
-type BatchWrite = PermittedWrite & { readonly position: number }
 
 /**
  * Executes a batch, and gives each operation the result that it would have alone. Rejects only if
@@ -93,6 +70,7 @@ class BatchExecution {
   readonly #permit: Permit
   readonly #options: BatchOptions
   readonly #results: BatchResult[] = []
+  #reservationOfReads: Reservation | undefined
   #permitAfterBarrier: Promise<Permit> | undefined
   #longestTiming: WriteTiming | undefined
   /**
@@ -107,12 +85,6 @@ class BatchExecution {
    */
   #valueBytes = 0
   #encodedBytes = 0
-  /**
-   * The end of a promise chain that runs one group of reads at a time. The groups must not overlap, because
-   * they all resize the same memory reservation. If a group rejects, no later group runs, and the whole batch
-   * fails. A `Mutex` would allocate more objects for every batch.
-   */
-  #readQueue: Promise<void> = Promise.resolve()
 
   constructor(service: Service, permit: Permit, options: BatchOptions) {
     this.#service = service
@@ -121,23 +93,25 @@ class BatchExecution {
   }
 
   async run(rawOperations: unknown): Promise<BatchReply> {
-    const items = parseList(rawOperations, 'operations').map((rawOperation, position) =>
-      this.#parseItem(rawOperation, position),
-    )
-    if (this.#permit.at !== undefined && items.some(({ target }) => target?.access === 'read-write'))
+    const { dialect, idempotency, isOrdered, openReservation } = this.#options
+    const items = await parseItems(this.#service, this.#permit, rawOperations, dialect)
+    const mayWrite = ({ isTransaction, target }: BatchItem) =>
+      isTransaction || target?.access === 'read-write'
+    if (this.#permit.at !== undefined && items.some(mayWrite))
       throw invalid('at', 'A batch with at must have only reads')
-    const localReadPermit = this.#authorizeLocalReads(items)
-    const permit = localReadPermit === undefined ? this.#permit : await localReadPermit
+    const localReadPermit = await this.#authorizeLocalReads(items)
+    const writes = new BatchWrites(this.#service, this.#permit, {
+      idempotency,
+      isOrdered: isOrdered || idempotency?.type === 'session',
+      openReservation,
+      permitAfterBarrier: () => this.#authorizeAfterBarrier(),
+      onResponse: (item, response, result) => this.#recordWrite(item, response, result),
+    })
     for (const step of splitIntoSteps(items)) {
-      // Some operations are deferred until this node has caught up with the leader (a read barrier).
-      // Linearizable reads always are. So is an operation that this node's grants refuse, because those
-      // grants may be outdated. All other operations start at once.
-      const canRunNow = ({ target }: BatchItem) => localReadPermit !== undefined || target?.access !== 'read'
-      const [immediateItems, deferredItems] = step.every(canRunNow)
-        ? [step, [] as BatchItem[]]
-        : [step.filter(canRunNow), step.filter((item) => !canRunNow(item))]
-      const immediateExecution = this.#execute(permit, immediateItems, (item) => deferredItems.push(item))
-      await Promise.all([immediateExecution, this.#executeAfterBarrier(deferredItems)])
+      await Promise.all([
+        writes.execute(step.filter((item) => !isRead(item))),
+        this.#read(step.filter(isRead), localReadPermit),
+      ])
     }
     const timing = this.#longestTiming
     return { results: this.#results, timing, replayed: timing !== undefined && !this.#hasNonRetryWrite }
@@ -151,60 +125,55 @@ class BatchExecution {
     const { allowsStaleReads, staleness } = this.#options
     const { auth } = this.#service
     if (allowsStaleReads) return auth.authorize({ ...this.#permit, mode: 'stale' })
-    if (staleness === undefined || !items.some(({ target }) => target?.access === 'read')) return undefined
+    if (staleness === undefined || !items.some(isRead)) return undefined
     return auth.authorize({ ...this.#permit, mode: 'read', staleness })
   }
 
-  #parseItem(rawOperation: unknown, position: number): BatchItem {
-    try {
-      const parsed = parseStandaloneOperation(rawOperation, this.#options.dialect)
-      // The key of a read is checked here, because reads are executed in groups, and one invalid key must not
-      // fail its group.
-      if (!isWrite(parsed.operation)) checkKey(parsed.operation.key, this.#service.limits)
-      return { position, target: targetOf(parsed.operation), operationOrError: parsed }
-    } catch (error) {
-      return { position, target: rawTargetOf(rawOperation), operationOrError: requireTrivetError(error) }
-    }
-  }
-
-  async #executeAfterBarrier(items: readonly BatchItem[]): Promise<void> {
-    if (items.length === 0) return
+  #authorizeAfterBarrier(): Promise<Permit> {
     this.#permitAfterBarrier ??= this.#service.auth.reauthorizeAfterBarrier(this.#permit)
-    const permit = await this.#permitAfterBarrier.catch(requireTrivetError)
-    if (permit instanceof TrivetError) for (const { position } of items) this.#recordError(position, permit)
-    else await this.#execute(permit, items, ({ position }, refusal) => this.#recordError(position, refusal))
+    return this.#permitAfterBarrier
   }
 
   /**
-   * Authorizes and executes the items. Every call of `onRefused` happens synchronously, before this method
-   * returns its promise.
+   * Linearizable reads wait until this node has caught up with the leader (a read barrier). So does a local
+   * read that this node's grants refuse, because those grants may be outdated.
    */
-  #execute(
+  async #read(items: readonly BatchItem[], localReadPermit: Permit | undefined): Promise<void> {
+    const deferredItems = localReadPermit === undefined ? [...items] : []
+    if (localReadPermit !== undefined)
+      await this.#executeReads(
+        this.#authorizeReads(localReadPermit, items, (item) => deferredItems.push(item)),
+      )
+    if (deferredItems.length === 0) return
+    const permit = await this.#authorizeAfterBarrier().catch(requireTrivetError)
+    const refuse = ({ position }: BatchItem, refusal: TrivetError) => this.#recordError(position, refusal)
+    if (permit instanceof TrivetError) for (const item of deferredItems) refuse(item, permit)
+    else await this.#executeReads(this.#authorizeReads(permit, deferredItems, refuse))
+  }
+
+  #authorizeReads(
     batchPermit: Permit,
     items: readonly BatchItem[],
     onRefused: (item: BatchItem, refusal: TrivetError) => void,
-  ): Promise<unknown> {
+  ): readonly BatchRead[] {
     const authorize = this.#service.auth.authorizerForTargets(batchPermit)
     const reads: BatchRead[] = []
-    const writes: BatchWrite[] = []
     for (const item of items) {
-      const { position, target, operationOrError: parsed } = item
+      const { position, target, parsed } = item
+      assert(target !== undefined, 'a read has a target')
       let permit: Permit | undefined
       try {
-        permit = target === undefined ? batchPermit : authorize(target)
+        permit = authorize(target)
         if (parsed instanceof TrivetError) throw parsed
-        const { operation, conditions, seq } = parsed
-        if (isWrite(operation)) {
-          const idempotency = idempotencyInBatch(this.#options.idempotency, { position, seq })
-          writes.push({ position, permit, operation, conditions, idempotency })
-        } else reads.push({ position, permit, operation })
+        const { operation } = parsed
+        assert('key' in operation && !isWrite(operation), 'the writes of a batch are executed separately')
+        reads.push({ position, permit, operation })
       } catch (error) {
         if (permit === undefined) onRefused(item, requireTrivetError(error))
         else this.#recordError(position, error)
       }
     }
-    if (reads.length > 0) this.#readQueue = this.#readQueue.then(() => this.#executeReads(reads))
-    return Promise.all([this.#readQueue, this.#executeWrites(writes)])
+    return reads
   }
 
   async #executeReads(reads: readonly BatchRead[]): Promise<void> {
@@ -229,13 +198,14 @@ class BatchExecution {
   }
 
   #readValues(permit: Permit, keys: readonly Uint8Array[]): Promise<(ItemOrMetadata | undefined)[]> {
-    const { dialect, reservation } = this.#options
+    const { dialect, openReservation } = this.#options
+    this.#reservationOfReads ??= openReservation()
     const remainingBytes = Math.max(
       0,
       operationLimits.answerBytes - this.#encodedBytes - keys.length * resultOverheadBytes,
     )
     return this.#service.reads.getMany(permit, keys, {
-      reservation,
+      reservation: this.#reservationOfReads,
       maxBytes: dialect.base64 ? Math.floor(remainingBytes * 0.75) : remainingBytes,
       costOf: (bytes) => responseCost(this.#valueBytes + bytes),
     })
@@ -258,35 +228,22 @@ class BatchExecution {
     this.#results[position] = { response: responseOfRead(type, item), replayed: false }
   }
 
-  async #executeWrites(writes: readonly BatchWrite[]): Promise<void> {
-    if (writes.length === 0) return
-    this.#recordWrites(writes, await this.#service.writes.writeEach(writes, this.#permit))
-  }
-
-  /**
-   * Stores the result of each write. The loop has its own method, because inside the async `#executeWrites`
-   * it would allocate memory on every iteration.
-   */
-  #recordWrites(writes: readonly BatchWrite[], replies: readonly (WriteReply | TrivetError)[]): void {
-    let index = 0
-    for (const { position } of writes) {
-      const reply = replies[index++]
-      if (reply instanceof TrivetError) this.#recordError(position, reply)
-      else if (reply !== undefined) this.#recordWrite(position, reply)
+  #recordWrite(
+    { position, isTransaction }: BatchItem,
+    response: WriteResponse | TrivetError,
+    result: CommandResult | undefined,
+  ): void {
+    const replayed = result?.outcome.replayed === true
+    if (result !== undefined) {
+      const { timing } = result
+      if (timing !== this.#lastMergedTiming)
+        this.#longestTiming = longestPhasesOf(this.#longestTiming ?? timing, timing)
+      this.#lastMergedTiming = timing
+      this.#hasNonRetryWrite ||= !replayed
     }
-  }
-
-  #recordWrite(position: number, reply: WriteReply): void {
-    const { timing, replayed } = reply
-    if (timing !== this.#lastMergedTiming)
-      this.#longestTiming = longestPhasesOf(this.#longestTiming ?? timing, timing)
-    this.#lastMergedTiming = timing
-    this.#hasNonRetryWrite ||= !replayed
-    try {
-      this.#results[position] = { response: responseOfResult(reply.unwrap()), replayed }
-    } catch (error) {
-      this.#recordError(position, error, replayed)
-    }
+    // The `index` of a transaction's error names one of the transaction's own operations.
+    if (response instanceof TrivetError && !isTransaction) this.#recordError(position, response, replayed)
+    else this.#results[position] = { response, replayed }
   }
 
   #recordError(position: number, error: unknown, replayed = false): void {
@@ -295,42 +252,6 @@ class BatchExecution {
       replayed,
     }
   }
-}
-
-/**
- * The last operation on a key among those assigned so far: whether it is a write, and the index of its step.
- */
-type LatestOperation = { readonly isWriteOperation: boolean; readonly stepIndex: number }
-
-/**
- * Splits the operations into steps that run one after another. The operations within a step run in parallel.
- * A read and a write of the same key go into different steps, which keeps their order. Two writes of a key
- * may share a step, because the node keeps them in order.
- */
-function splitIntoSteps(items: readonly BatchItem[]): readonly (readonly BatchItem[])[] {
-  const firstAccess = items[0]?.target?.access
-  if (items.every(({ target }) => target?.access === firstAccess)) return [items]
-  const steps: BatchItem[][] = [[]]
-  const latestByKey = new Map<string, LatestOperation>()
-  for (const item of items) {
-    const step =
-      item.operationOrError instanceof TrivetError ? 0 : assignStep(item.operationOrError, latestByKey)
-    const stepItems = steps[step]
-    if (stepItems === undefined) steps[step] = [item]
-    else stepItems.push(item)
-  }
-  return steps
-}
-
-function assignStep({ operation }: StandaloneOperation, latestByKey: Map<string, LatestOperation>): number {
-  const { store, key } = operation
-  const storeAndKey = `${store}/${Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')}`
-  const isWriteOperation = isWrite(operation)
-  const previousOperation = latestByKey.get(storeAndKey)
-  if (previousOperation?.isWriteOperation === isWriteOperation) return previousOperation.stepIndex
-  const step = previousOperation === undefined ? 0 : previousOperation.stepIndex + 1
-  latestByKey.set(storeAndKey, { isWriteOperation, stepIndex: step })
-  return step
 }
 
 function longestPhasesOf(one: WriteTiming, other: WriteTiming): WriteTiming {

@@ -29,7 +29,19 @@ export type Idempotency = Extract<RequestId, { type: 'session' }> | IdempotencyK
 export type BatchIdempotency =
   { readonly type: 'session'; readonly session: string; readonly acked: number } | IdempotencyKey
 
-type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transaction' }>
+export type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transaction' }>
+
+export function isIdempotencyKey(text: string): boolean {
+  return /^[\x21-\x7e]{1,128}$/.test(text)
+}
+
+/**
+ * The idempotency key of the write at this position in a batch that has the key `batchKey`. Hashing keeps the
+ * new key within the length limit, and makes a collision with a client's own key unlikely.
+ */
+export function idempotencyKeyInBatch(batchKey: string, position: number): string {
+  return `batch/${hash('sha256', `${position} ${batchKey}`, 'base64url')}`
+}
 
 /**
  * Derives the request id of one write in a batch. In a session, the write's sequence number `seq` must be
@@ -38,13 +50,14 @@ type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transa
  */
 export function idempotencyInBatch(
   batch: BatchIdempotency | undefined,
-  { position, seq }: { readonly position: number; readonly seq: number | undefined },
+  position: number,
+  seqOrKey: number | string | undefined,
 ): Idempotency | undefined {
+  if (typeof seqOrKey === 'string') return { type: 'key', key: seqOrKey }
+  const seq = seqOrKey
   if (batch?.type !== 'session') {
     if (seq !== undefined) throw invalid('seq', 'seq requires the header Trivet-Session')
-    // Each write gets its own idempotency key, made from the batch's key and the write's position. Hashing
-    // keeps the new key within the length limit, and makes a collision with a client's own key unlikely.
-    return batch && { type: 'key', key: `batch/${hash('sha256', `${position} ${batch.key}`, 'base64url')}` }
+    return batch && { type: 'key', key: idempotencyKeyInBatch(batch.key, position) }
   }
   const { session, acked } = batch
   if (seq === undefined || seq <= acked)

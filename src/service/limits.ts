@@ -45,6 +45,17 @@ export function checkBounds(bounds: KeyRangeBounds, { keyBytes: limit }: Limits)
   }
 }
 
+/** Throws `invalid-request` unless a range delete either has a bound, or asks for `all` keys. */
+export function checkDeletedRange({ prefix, start, end }: KeyRangeBounds, all: boolean): void {
+  const isWholeStore = (prefix ?? start ?? end) === undefined
+  if (all && !isWholeStore) throw invalid('all', 'all=true must not be combined with prefix, start or end')
+  if (!all && isWholeStore)
+    throw invalid(
+      'prefix',
+      'A range must have a prefix, start or end; all=true deletes every key of the store',
+    )
+}
+
 /**
  * Throws `value-too-large` if a value exceeds the limit. The state machine checks sizes too, but the service
  * must check them first, for two reasons. The state machine knows only the limit from the cluster's

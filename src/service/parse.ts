@@ -5,18 +5,23 @@ import { operationLimits } from '../protocol/rest.ts'
 import type { Condition, Operation, TransactionCondition } from '../store/model/commands.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
+import { idempotencyKeyInBatch, isIdempotencyKey } from './idempotency.ts'
 import { type InputDialect, InputReader, isObject } from './input/input.ts'
 import { definitionOf, type KeyOperation, type KeyWrite, operations } from './operations.ts'
 import { invalid } from './refusals.ts'
 
-/** An operation that is sent alone or in a batch. `seq` is its sequence number in the batch's session. */
+/** Identifies a write of a batch: its sequence number in the batch's session, or its idempotency key. */
+export type WriteId = number | string | undefined
+
+/** An operation that is sent alone or in a batch. */
 export type StandaloneOperation = {
   readonly operation: KeyOperation
   readonly conditions: readonly Condition[]
-  readonly seq: number | undefined
+  readonly id: WriteId
 }
 
-const nonTransactionWriteFields = ['ifRevision', 'ifAbsent', 'seq']
+export const writeIdFields = ['seq', 'idempotencyKey', 'batchIdempotencyKey']
+const nonTransactionWriteFields = ['ifRevision', 'ifAbsent', ...writeIdFields]
 const conditionFields = new Set(['store', 'key', 'revision', 'exists', 'value'])
 
 type AllowedFields = { readonly inTransaction: ReadonlySet<string>; readonly alone: ReadonlySet<string> }
@@ -66,12 +71,21 @@ export function parseStandaloneOperation(rawOperation: unknown, dialect: InputDi
   if (type === 'deletePrefix')
     throw invalid('op', 'deletePrefix must be part of a transaction, not of a batch')
   const operation = operationOf(input, type, 'alone')
-  const seq = input.has('seq') ? input.integer('seq', 1) : undefined
+  const id = parseWriteId(input)
   let conditions = noConditions
   if (input.has('ifRevision'))
     conditions = [{ type: 'revision', revisions: [input.integer('ifRevision', 1)] }]
   if (input.has('ifAbsent') && input.boolean('ifAbsent')) conditions = [...conditions, { type: 'absent' }]
-  return { operation, conditions, seq }
+  return { operation, conditions, id }
+}
+
+export function parseWriteId(input: InputReader): WriteId {
+  if (!input.has('idempotencyKey') && !input.has('batchIdempotencyKey'))
+    return input.has('seq') ? input.integer('seq', 1) : undefined
+  const field = input.exactlyOneOf(writeIdFields)
+  const key = input.string(field)
+  if (!isIdempotencyKey(key)) throw invalid(field, `${field} must be 1 to 128 visible ASCII characters`)
+  return field === 'idempotencyKey' ? key : idempotencyKeyInBatch(key, 0)
 }
 
 /**
@@ -141,7 +155,7 @@ export function rawTargetOf(
   if (!isObject(rawOperation)) return undefined
   const { store, key, prefix, op } = rawOperation
   if (typeof store !== 'string') return undefined
-  const keyOrPrefix = op === 'deletePrefix' ? prefix : key
+  const keyOrPrefix = op === 'deletePrefix' ? prefix : op === 'deleteRange' ? (prefix ?? '') : key
   return {
     store,
     access: access ?? (isOperationType(op) ? accessOf(op) : 'read-write'),

@@ -53,6 +53,7 @@ export type ServiceOptions = {
  * touches keys, stores, tokens or members.
  */
 export type Service = {
+  readonly clock: Clock
   readonly limits: Limits
   readonly budget: Budget
   readonly auth: Authorizer
@@ -97,6 +98,7 @@ export function createService(options: ServiceOptions): Service {
   }
   const undoContext = { ...context, ...keyServices, audit }
   return {
+    clock,
     ...keyServices,
     limits,
     budget,

@@ -9,10 +9,12 @@ import type { Command, Operation, TransactionCondition } from '../store/model/co
 import type { AccessTarget } from '../store/model/grants.ts'
 import { valueSize } from '../store/model/items.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
+import type { Outcome } from '../store/model/outcomes.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
-import { type Idempotency, withRequestId } from './idempotency.ts'
+import { type DataCommand, type Idempotency, withRequestId } from './idempotency.ts'
 import type { InputDialect } from './input/input.ts'
 import { checkBounds, checkKey, checkValueSize } from './limits.ts'
+import { type Response, responseOfResult } from './operations.ts'
 import { parseCondition, parseList, parseOperation, rawTargetOf, targetOf } from './parse.ts'
 import type { Permit } from './permit.ts'
 import type { RangeDeleteLimit } from './range-limit.ts'
@@ -43,6 +45,12 @@ type TransactionOptions = {
    * reserved memory for the command, because that memory stays in use until the outcome arrives.
    */
   readonly waitsAfterDisconnect?: true
+}
+
+export type TransactionResponse = {
+  readonly succeeded: boolean
+  readonly revision: number
+  readonly results: readonly Response[]
 }
 
 type TransactionCommand = Extract<Command, { type: 'transaction' }>
@@ -105,6 +113,16 @@ export class Transactions extends ServicePart {
     transaction: Transaction,
     options: TransactionOptions = {},
   ): Promise<Reply<'transaction'>> {
+    const { command } = await this.prepare(permit, transaction, options)
+    return this.replyOf(permit, command, await this.#propose(permit, command, options))
+  }
+
+  /** Authorizes and validates a transaction, and builds its command. */
+  async prepare(
+    permit: Permit,
+    transaction: Transaction,
+    options: Pick<TransactionOptions, 'idempotency' | 'allowUnknownStores'>,
+  ): Promise<{ readonly command: TransactionCommand }> {
     const limits = this.limits
     const targets = mapConditionsAndOperations(
       transaction,
@@ -134,7 +152,11 @@ export class Transactions extends ServicePart {
       then: transaction.onSuccess,
       else: transaction.onFailure,
     }
-    const result = await this.#propose(permit, withRequestId(command, options.idempotency), options)
+    return { command: withRequestId(command, options.idempotency) }
+  }
+
+  /** Counts an applied transaction as its token's load, and returns its reply. */
+  replyOf(permit: Permit, command: TransactionCommand, result: CommandResult): Reply<'transaction'> {
     this.auth.tokenLoad.countTransaction(permit, command, result.outcome)
     return new Reply(result, 'transaction', permit)
   }
@@ -171,40 +193,48 @@ export class Transactions extends ServicePart {
     options: TransactionOptions,
   ): Promise<CommandResult> {
     const waitWithoutSignal = { deadline: permit.deadline, trace: permit.trace }
-    const branchesWithGets = [command.then, command.else].filter((branch) =>
-      branch.some(({ type }) => type === 'get'),
-    )
-    const reservation = branchesWithGets.length === 0 ? undefined : options.openReservation?.()
+    const reservation = hasGets(command) ? options.openReservation?.() : undefined
     if (reservation === undefined)
       return this.node.execute(command, options.waitsAfterDisconnect ? waitWithoutSignal : permit)
     for (;;) {
-      const branchBytes = await Promise.all(
-        branchesWithGets.map((branch) => this.#estimateGetBytes(permit, branch)),
-      )
-      const reservedBytes = responseCost(Math.max(...branchBytes))
-      if (reservation.tryResize(reservedBytes)) break
-      // After the wait, the loop measures the values again, because they may have grown.
-      reservation.forceResize(0)
-      await reservation.resize(reservedBytes, memoryWaitOptionsForWrite(permit))
+      const [bytes = 0] = await this.estimateGetBytes(permit, [command])
+      if (await reserveOrWait(reservation, bytes, permit)) break
     }
     // Wait for the outcome even if the client disconnects (no abort signal). The state machine reads the
     // values anyway, so their memory must stay reserved until then.
     const commandResult = await reservation.keepReservedDuring(this.node.execute(command, waitWithoutSignal))
-    const results = commandResult.outcome.type === 'transaction' ? commandResult.outcome.results : []
-    let totalValueBytes = 0
-    for (const result of results) if (result.type === 'get') totalValueBytes += result.item?.value.length ?? 0
-    reservation.forceResize(responseCost(totalValueBytes))
+    reservation.forceResize(responseCost(valueBytesOfGets(commandResult)))
     return commandResult
   }
 
-  /** Estimates how many bytes the `get` operations of a branch would return now. It reads only metadata. */
-  async #estimateGetBytes({ token }: Permit, branch: readonly Operation[]): Promise<number> {
-    // A `get` may return a value that the same branch has just set. So each `get` is assumed to be at least
-    // as large as the branch's largest value.
-    const minBytesPerGet = Math.max(
-      minReservedBytesPerGet,
-      ...branch.map((part) => ('value' in part ? part.value.length : 0)),
+  /**
+   * Estimates for each command how many bytes its `get` operations would return, if the commands were applied
+   * now and in this order. It reads only metadata.
+   */
+  estimateGetBytes(permit: Permit, commands: readonly (DataCommand | undefined)[]): Promise<number[]> {
+    // A `get` may return a value that was just set. So each `get` is assumed to be at least as large as the
+    // largest value so far.
+    let minBytesPerGet = minReservedBytesPerGet
+    return Promise.all(
+      commands.map(async (command) => {
+        if (command?.type === 'set') minBytesPerGet = Math.max(minBytesPerGet, command.value.length)
+        if (command?.type !== 'transaction') return 0
+        const minBytesBefore = minBytesPerGet
+        const branchBytes = [command.then, command.else].map((branch) => {
+          const valueSizes = branch.map((part) => ('value' in part ? part.value.length : 0))
+          minBytesPerGet = Math.max(minBytesPerGet, ...valueSizes)
+          return this.#estimateBranch(permit, branch, Math.max(minBytesBefore, ...valueSizes))
+        })
+        return Math.max(...(await Promise.all(branchBytes)))
+      }),
     )
+  }
+
+  async #estimateBranch(
+    { token }: Permit,
+    branch: readonly Operation[],
+    minBytesPerGet: number,
+  ): Promise<number> {
     const gets = branch.flatMap((part) => (part.type === 'get' ? [part] : []))
     let totalValueBytes = 0
     for (const [store, storeGets] of Map.groupBy(gets, (get) => get.store)) {
@@ -220,6 +250,42 @@ export class Transactions extends ServicePart {
     }
     return totalValueBytes
   }
+}
+
+export function hasGets(command: DataCommand): boolean {
+  const isGet = ({ type }: Operation) => type === 'get'
+  return command.type === 'transaction' && (command.then.some(isGet) || command.else.some(isGet))
+}
+
+/**
+ * Reserves the memory for a response with this many bytes of values. Returns false if it had to wait. The
+ * caller must then measure the values again, because they may have grown.
+ */
+export async function reserveOrWait(
+  reservation: Reservation,
+  bytes: number,
+  permit: Permit,
+): Promise<boolean> {
+  if (reservation.tryResize(responseCost(bytes))) return true
+  reservation.forceResize(0)
+  await reservation.resize(responseCost(bytes), memoryWaitOptionsForWrite(permit))
+  return false
+}
+
+/** The total size of the values that a transaction has returned. */
+export function valueBytesOfGets({ outcome }: CommandResult): number {
+  let bytes = 0
+  for (const result of outcome.type === 'transaction' ? outcome.results : [])
+    if (result.type === 'get') bytes += result.item?.value.length ?? 0
+  return bytes
+}
+
+export function responseOfTransaction({
+  succeeded,
+  revision,
+  results,
+}: Extract<Outcome, { type: 'transaction' }>): TransactionResponse {
+  return { succeeded, revision, results: results.map(responseOfResult) }
 }
 
 /**

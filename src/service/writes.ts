@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import type { WaitOptions } from '../node/node-api.ts'
+import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
-import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
+import { type DataCommand, type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
 import { checkBounds, checkKey, checkValueSize, type KeyRangeBounds } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -16,7 +16,7 @@ import { Reply } from './reply.ts'
 
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
   readonly operation: KeyWrite<Type>
-  readonly conditions?: readonly Condition[]
+  readonly conditions?: readonly Condition[] | undefined
   readonly idempotency?: Idempotency | undefined
 }
 
@@ -49,7 +49,7 @@ export class Writes extends ServicePart {
     const permit = initialPermit.hasGrant('read-write', write.operation.key)
       ? initialPermit
       : await this.auth.reauthorizeAfterBarrier(initialPermit)
-    const result = await this.node.execute(this.#commandOf(permit, write), permit)
+    const result = await this.node.execute(this.commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].resultType, senderOf(permit, write))
   }
@@ -65,7 +65,7 @@ export class Writes extends ServicePart {
     const commands: KeyCommand[] = []
     const writesOrErrors = writes.map((write) => {
       try {
-        if (!(write instanceof TrivetError)) commands.push(this.#commandOf(write.permit, write))
+        if (!(write instanceof TrivetError)) commands.push(this.commandOf(write.permit, write))
         return write
       } catch (error) {
         return requireTrivetError(error)
@@ -86,12 +86,27 @@ export class Writes extends ServicePart {
     })
   }
 
+  /** Proposes commands that this class or `Transactions.prepare` has built. */
+  executeCommands(...call: Parameters<NodeApi['executeMany']>): ReturnType<NodeApi['executeMany']> {
+    return this.node.executeMany(...call)
+  }
+
   /** Deletes a range of the permit's store atomically. Without bounds, it deletes all keys of the store. */
   async deleteRange(
-    initialPermit: Permit,
+    permit: Permit,
     bounds: KeyRangeBounds,
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
+    const { command } = await this.prepareRangeDelete(permit, bounds, idempotency)
+    return new Reply(await this.node.execute(command, permit), 'rangeDeleted', permit)
+  }
+
+  /** Authorizes and validates a range delete, and builds its command. */
+  async prepareRangeDelete(
+    initialPermit: Permit,
+    bounds: KeyRangeBounds,
+    idempotency: Idempotency | undefined,
+  ): Promise<{ readonly command: DataCommand }> {
     const { prefix = new Uint8Array(0), start, end } = bounds
     const permit = initialPermit.hasGrant('read-write', prefix)
       ? initialPermit
@@ -109,11 +124,7 @@ export class Writes extends ServicePart {
       ...(start && { start }),
       ...(end && { end }),
     } as const
-    return new Reply(
-      await this.node.execute(withRequestId(command, idempotency), permit),
-      'rangeDeleted',
-      permit,
-    )
+    return { command: withRequestId(command, idempotency) }
   }
 
   /** Opens a session, in which a client numbers its writes. */
@@ -128,7 +139,8 @@ export class Writes extends ServicePart {
     return { session, reply: new Reply(result, 'sessionOpened', permit) }
   }
 
-  #commandOf(permit: Permit, { operation, conditions = [], idempotency }: Write): KeyCommand {
+  /** Authorizes and validates the write of one key, and builds its command. */
+  commandOf(permit: Permit, { operation, conditions = [], idempotency }: Write): KeyCommand {
     assert(operation.store === permit.store, 'the permit is for another store')
     permit.requireGrant('read-write', operation.key)
     if (operation.key !== permit.key) checkKey(operation.key, this.limits)

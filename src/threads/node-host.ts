@@ -230,7 +230,12 @@ export class NodeHost {
           commands,
           epochDeadline,
           trace,
-        }: DeadlineParam & { commands: (Uint8Array | ErrorMessage)[]; trace: string | undefined },
+          isOrdered,
+        }: DeadlineParam & {
+          commands: (Uint8Array | ErrorMessage)[]
+          trace: string | undefined
+          isOrdered?: boolean | undefined
+        },
         id: number,
       ) =>
         // Take the commands out of the request object (`splice`). The request lives until the call ends, and
@@ -239,6 +244,7 @@ export class NodeHost {
           .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
             deadline: deadlineOf(epochDeadline),
             trace,
+            isOrdered,
           })
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),

@@ -2,7 +2,7 @@
 // a write, so that it can safely send the write again.
 
 import type { IncomingHttpHeaders } from 'node:http'
-import type { BatchIdempotency, Idempotency } from '../../service/idempotency.ts'
+import { type BatchIdempotency, type Idempotency, isIdempotencyKey } from '../../service/idempotency.ts'
 import { invalid } from '../../service/refusals.ts'
 
 /**
@@ -54,7 +54,7 @@ function readIdempotencyHeaders(headers: IncomingHttpHeaders): IdempotencyHeader
 
 function parseIdempotencyKey(headerValue: string | readonly string[]): string {
   const text = typeof headerValue === 'string' ? unquote(headerValue) : ''
-  if (/^[\x21-\x7e]{1,128}$/.test(text)) return text
+  if (isIdempotencyKey(text)) return text
   throw invalid(
     'idempotency-key',
     'The header Idempotency-Key must be 1 to 128 visible ASCII characters, given once',

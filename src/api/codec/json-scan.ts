@@ -11,13 +11,13 @@ export type JsonRules = {
    */
   readonly maxFieldsAndItems: number
   /**
-   * Selects the values to extract as source text: the values of all fields with this name, in objects at this
-   * depth.
+   * Selects the values to extract as source text: the values of all fields with this name, in objects at
+   * these depths.
    *
    * If this is set, the scan skips over the strings outside the extracted values without validating them. The
    * caller must then parse the remaining text. If this is absent, the scan validates every string.
    */
-  readonly extractedField?: { readonly name: string; readonly depth: number }
+  readonly extractedField?: { readonly name: string; readonly depths: readonly number[] }
   /** Creates the error to throw. `problemText` describes in a few words what is wrong. */
   readonly createError: (problemText: string, limit?: number) => Error
 }
@@ -45,6 +45,7 @@ type ExpectedToken = 'value' | 'value or ]' | 'name' | 'name or }' | ':' | 'next
 
 /** The value whose source text is currently being extracted. Whitespace between its tokens is dropped. */
 type ExtractedValue = {
+  readonly depth: number
   readonly start: number
   /**
    * The offset at which the value begins in `#copyBuffer`. A value is copied there only to remove its
@@ -165,7 +166,12 @@ export class JsonScanner {
     const start = this.#offset
     if (this.#extractsNextValue) {
       this.#extractsNextValue = false
-      this.#extractedValue = { start, offsetInCopy: undefined, copiedUpTo: start }
+      this.#extractedValue = {
+        depth: this.#closingBrackets.length,
+        start,
+        offsetInCopy: undefined,
+        copiedUpTo: start,
+      }
     } else if (this.#extractedValue === undefined) {
       this.#fieldAndItemCount += 1
       const { maxFieldsAndItems, createError } = this.#rules
@@ -201,7 +207,7 @@ export class JsonScanner {
     const depth = this.#closingBrackets.length
     this.#expectedToken = depth === 0 ? 'end' : 'next'
     const extractedValue = this.#extractedValue
-    if (extractedValue === undefined || depth !== this.#rules.extractedField?.depth) return
+    if (extractedValue?.depth !== depth) return
     this.#extractedValue = undefined
     const end = this.#offset
     this.#extractedRanges.push({ start: extractedValue.start, end })
@@ -255,7 +261,7 @@ export class JsonScanner {
     }
     this.#expectedToken = ':'
     const { extractedField } = this.#rules
-    if (this.#extractedValue === undefined && this.#closingBrackets.length === extractedField?.depth) {
+    if (this.#extractedValue === undefined && extractedField?.depths.includes(this.#closingBrackets.length)) {
       this.#extractsNextValue = this.#stringEquals(extractedField.name, start)
     }
   }

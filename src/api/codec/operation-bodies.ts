@@ -24,7 +24,7 @@ const maxDepth = 100
 /**
  * The most object fields and list items in a body, not counting those inside stored JSON values. The limit
  * exists because parsing blocks the event loop for up to a microsecond per field or item. It refuses no valid
- * request: the largest valid transaction has only a third as many fields and items.
+ * request: the largest valid batch has about half as many fields and items.
  */
 const maxFieldsAndItems = 65_536
 /**
@@ -33,10 +33,10 @@ const maxFieldsAndItems = 65_536
  */
 const maxMsgpackValues = 1_000_000
 /**
- * The name and depth of an operation's field `json`. The depth is 3, because operations are objects in a list
- * in the body.
+ * The name and depths of an operation's field `json`. Operations are objects in a list in the body, or in a
+ * list in a batch's transaction.
  */
-const operationJsonField = { name: 'json', depth: 3 } as const
+const operationJsonField = { name: 'json', depths: [3, 5] } as const
 
 const jsonRules: JsonRules = {
   maxDepth,
@@ -51,7 +51,10 @@ const msgpackRules: ScanRules = {
   validatesStrings: true,
   // The depth is one less than for JSON, because the MessagePack scan counts depth from 0, and the JSON scan
   // from 1.
-  fieldSelector: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
+  fieldSelector: {
+    name: Buffer.from(operationJsonField.name),
+    depths: operationJsonField.depths.map((depth) => depth - 1),
+  },
   createError: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
 }
 
@@ -166,11 +169,16 @@ function withPlaceholders(
 }
 
 /** Reverses `withPlaceholders` in the parsed body: replaces each index by its extracted text. */
-function restoreJsonTexts(body: unknown, jsonTexts: readonly JsonTextOrError[]): unknown {
-  if (jsonTexts.length === 0 || !isObject(body)) return body
+function restoreJsonTexts(
+  body: unknown,
+  jsonTexts: readonly JsonTextOrError[],
+  levels: number = operationJsonField.depths.length,
+): unknown {
+  if (jsonTexts.length === 0 || levels === 0 || !isObject(body)) return body
   for (const list of Object.values(body)) {
     if (!Array.isArray(list)) continue
     for (const operation of list) {
+      restoreJsonTexts(operation, jsonTexts, levels - 1)
       if (isObject(operation) && Object.hasOwn(operation, 'json')) {
         operation['json'] = jsonTexts[Number(operation['json'])]
       }
@@ -221,7 +229,11 @@ export function* responseChunks(
   for (let start = 0, end = 0; start < results.length; start = end) {
     end = chunkEndIndex(format, results, start)
     if (isJson && start > 0) yield Buffer.from(',')
-    yield encodeItems(format, results.slice(start, end))
+    const first = results[start] ?? {}
+    if (isLargeTransaction(format, first)) {
+      const { results: ownResults, ...ownFields } = first
+      yield* responseChunks(format, ownFields, ownResults)
+    } else yield encodeItems(format, results.slice(start, end))
   }
   if (isJson) yield Buffer.from(']}')
 }
@@ -238,14 +250,31 @@ export async function* encodeResponse(
 
 function chunkEndIndex(format: BodyFormat, results: readonly object[], start: number): number {
   let end = start
-  for (let bytes = 0; bytes < bodySliceBytes && end < results.length; end++)
-    bytes += estimateResultBytes(format, results[end] ?? {})
+  for (let bytes = 0; bytes < bodySliceBytes && end < results.length; end++) {
+    const result = results[end] ?? {}
+    if (isLargeTransaction(format, result)) return Math.max(end, start + 1)
+    bytes += estimateResultBytes(format, result)
+  }
   return end
+}
+
+/** The result of a transaction in a batch. */
+type TransactionResult = { readonly results: readonly object[] }
+
+function isTransaction(result: object): result is TransactionResult {
+  return 'results' in result
+}
+
+/** Whether this is the result of a transaction that needs several chunks of its own. */
+function isLargeTransaction(format: BodyFormat, result: object): result is TransactionResult {
+  return isTransaction(result) && estimateResultBytes(format, result) > bodySliceBytes
 }
 
 /** Returns the approximate size of one encoded result, in bytes. */
 export function estimateResultBytes(format: BodyFormat, result: object): number {
-  return encodedSize(byteValueOf(result)?.length ?? 0, format === 'json')
+  let bytes = encodedSize(byteValueOf(result)?.length ?? 0, format === 'json')
+  if (isTransaction(result)) for (const part of result.results) bytes += estimateResultBytes(format, part)
+  return bytes
 }
 
 function byteValueOf(result: object): Uint8Array | undefined {
@@ -257,6 +286,7 @@ function byteValueOf(result: object): Uint8Array | undefined {
  * becomes a decimal string.
  */
 export function withJsonSafeValue(result: object): object {
+  if (isTransaction(result)) return { ...result, results: result.results.map(withJsonSafeValue) }
   const value = 'value' in result ? result.value : undefined
   if (typeof value === 'bigint') return { ...result, value: String(value) }
   return value instanceof Uint8Array ? { ...result, value: base64Of(value) } : result
@@ -273,7 +303,10 @@ function encodeItems(format: BodyFormat, items: readonly object[]): Buffer {
  * Converts a revision of 2^32 or more to a bigint, so that MessagePack clients get an integer. msgpackr would
  * encode such a large number as floating point.
  */
-function withIntegerRevision(item: object): object {
+function withIntegerRevision(result: object): object {
+  const item = isTransaction(result)
+    ? { ...result, results: result.results.map(withIntegerRevision) }
+    : result
   const revision: unknown = 'revision' in item ? item.revision : undefined
   return typeof revision === 'number' && revision >= 2 ** 32 ? { ...item, revision: BigInt(revision) } : item
 }

@@ -8,7 +8,13 @@ import { KeyLine, KeyPage, RangeDeleted } from '../../protocol/keys.ts'
 import { CountLine, KeyCount } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
 import { type CursorQuery, decodeCursor, encodeCursor } from '../../service/cursor.ts'
-import { boundsOf, delimitersOf, isPrefixItem, type KeyRangeBounds } from '../../service/limits.ts'
+import {
+  boundsOf,
+  checkDeletedRange,
+  delimitersOf,
+  isPrefixItem,
+  type KeyRangeBounds,
+} from '../../service/limits.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { KeyRange } from '../../store/model/reads.ts'
 import type { GateRule } from '../gate.ts'
@@ -70,16 +76,7 @@ export const rangeRoutes = [
     handler: async ({ service, getWriteCaller, query, response }) => {
       const { permit, idempotency } = getWriteCaller()
       const bounds = boundsOf(query)
-      const isWholeStore = (bounds.prefix ?? bounds.start ?? bounds.end) === undefined
-      const { all = false } = query
-      if (all && !isWholeStore)
-        throw invalid('all', 'all=true must not be combined with prefix, start or end')
-      if (!all && isWholeStore) {
-        throw invalid(
-          'prefix',
-          'A range must have a prefix, start or end; all=true deletes every key of the store',
-        )
-      }
+      checkDeletedRange(bounds, query.all === true)
       return response.recordWriteAndGetOutcome(await service.writes.deleteRange(permit, bounds, idempotency))
     },
   }),

@@ -6,7 +6,7 @@ import { Problem } from '../../protocol/problem.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { KeyCommand } from '../../store/model/commands.ts'
 import { closedObject, optionalFlag, optionalText } from './fields.ts'
-import { expiryFields as keyExpiryFields } from './keys.ts'
+import { expiryFields as keyExpiryFields, RangeQuery } from './keys.ts'
 
 const BytesField = Type.String({ description: 'Base64; in MessagePack a byte string' })
 const IncrementDelta = Type.Union([Type.Integer(), Type.String()], {
@@ -46,12 +46,20 @@ const fieldsByWriteType = {
   touch: expiryFields,
 } satisfies Record<KeyCommand['type'], Type.Properties>
 
-const batchWriteFields = {
-  ifRevision: Type.Optional(Type.Integer({ minimum: 1, description: 'Only if the key is at this revision' })),
-  ifAbsent: optionalFlag('true: only if the key does not exist'),
+const writeIdFields = {
   seq: Type.Optional(
     Type.Integer({ minimum: 1, description: 'The sequence number of the write in the session of the batch' }),
   ),
+  idempotencyKey: optionalText('Instead of seq: identifies the write, like the header Idempotency-Key'),
+  batchIdempotencyKey: optionalText(
+    'Instead of seq: like the header Idempotency-Key of a batch with only this write',
+  ),
+}
+
+const batchWriteFields = {
+  ifRevision: Type.Optional(Type.Integer({ minimum: 1, description: 'Only if the key is at this revision' })),
+  ifAbsent: optionalFlag('true: only if the key does not exist'),
+  ...writeIdFields,
 }
 
 function titleOf(op: string): string {
@@ -72,15 +80,6 @@ function writeSchemas(titlePrefix: string, extraFields: Type.Properties): Type.S
 }
 
 const maxItems = operationLimits.operations
-
-export const BatchRequest = closedObject(
-  {
-    operations: Type.Array(Type.Union([...readSchemas, ...writeSchemas('Batch', batchWriteFields)]), {
-      maxItems,
-    }),
-  },
-  'BatchRequest',
-)
 
 const DeletePrefix = closedObject(
   { op: Type.Literal('deletePrefix'), store: keyFields.store, prefix: Type.String({ minLength: 1 }) },
@@ -116,6 +115,32 @@ export const TransactionRequest = closedObject(
   'TransactionRequest',
 )
 
+const BatchTransaction = closedObject(
+  { op: Type.Literal('transaction'), ...TransactionRequest.properties, ...writeIdFields },
+  'BatchTransactionOperation',
+)
+
+const BatchDeleteRange = closedObject(
+  { op: Type.Literal('deleteRange'), store: keyFields.store, ...RangeQuery.properties, ...writeIdFields },
+  'BatchDeleteRangeOperation',
+)
+
+export const BatchRequest = closedObject(
+  {
+    operations: Type.Array(
+      Type.Union([
+        ...readSchemas,
+        ...writeSchemas('Batch', batchWriteFields),
+        BatchTransaction,
+        BatchDeleteRange,
+      ]),
+      { maxItems },
+    ),
+    ordered: optionalFlag('true: a write that must be sent again also fails the later writes of its keys'),
+  },
+  'BatchRequest',
+)
+
 /**
  * All operations share one result schema, because generated clients cannot distinguish the members of a union
  * without a discriminator field.
@@ -138,7 +163,7 @@ const resultFields = {
   changed: optionalFlag('set: false if the key already had these bytes and this type'),
   deleted: Type.Optional(
     Type.Union([Type.Boolean(), Type.Integer()], {
-      description: 'delete: whether the key existed. deletePrefix: the number of keys',
+      description: 'delete: whether the key existed. deletePrefix, deleteRange: the number of keys',
     }),
   ),
 }
@@ -147,10 +172,14 @@ const problemFields = Object.fromEntries(
   Object.entries(Problem.properties).map(([name, field]) => [name, Type.Optional(field)]),
 )
 
+const OperationResults = Type.Array(Type.Object(resultFields, { title: 'OperationResult' }))
+
 const BatchResult = Type.Object(
   {
     ...problemFields,
     ...resultFields,
+    succeeded: optionalFlag('transaction: whether all its conditions were met'),
+    results: Type.Optional(OperationResults),
     status: Type.Integer({ description: 'The status that the operation would have alone' }),
     replayed: Type.Optional(Type.Literal(true, { description: 'The write was a retry' })),
   },
@@ -168,7 +197,7 @@ export const TransactionResponse = Type.Object(
       description: 'Whether all conditions in `if` were met, so that `then` was executed',
     }),
     revision: Type.Integer({ minimum: 0 }),
-    results: Type.Array(Type.Object(resultFields, { title: 'OperationResult' })),
+    results: OperationResults,
   },
   { title: 'TransactionResponse' },
 )

@@ -258,7 +258,7 @@ const scanRules: JsonRules = {
  * numbers.
  */
 function rawJsonOfField({ bytes }: JsonRecord, name: string): Buffer {
-  const scan = new JsonScanner(bytes, 0, { ...scanRules, extractedField: { name, depth: 1 } })
+  const scan = new JsonScanner(bytes, 0, { ...scanRules, extractedField: { name, depths: [1] } })
   scan.scanMore(Number.POSITIVE_INFINITY)
   // When a field occurs twice, `JSON.parse` takes the last one.
   return scan.extractedTexts.at(-1) ?? Buffer.alloc(0)

@@ -6,11 +6,11 @@
 // deleted or overwritten.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { countWhile } from '../../runtime/binary-search.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { decodeCommand } from '../../store/commands/commands.ts'
 import type { Command, CommandOf, Operation } from '../../store/model/commands.ts'
 import { formatLimits } from '../../store/model/limits.ts'
-import { countWhile } from '../../store/rows/record-range.ts'
 import { type RowNameRange, unionOfRanges } from '../../store/rows/tombstone.ts'
 import { withDeadline } from '../model/waiters.ts'
 import type { WaitOptions } from '../node-api.ts'

@@ -3,9 +3,9 @@
 
 import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
+import { countWhile } from '../../runtime/binary-search.ts'
 import { decodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
-import { countWhile } from '../../store/rows/record-range.ts'
 
 /** A range of consecutive command numbers from one sending process, all in the log entry at `index`. */
 type CommandNumberRange = { readonly index: number; readonly first: number; last: number }

@@ -3,6 +3,7 @@
 // cache: apply reads missing records from the disk, and no outcome depends on the cache.
 
 import { isDeepStrictEqual } from 'node:util'
+import { countWhile } from '../../runtime/binary-search.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
@@ -12,7 +13,7 @@ import { rowsOrPointersWithin } from '../engine/pages.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import { rowName } from '../rows/record.ts'
-import { countWhile, type RecordRange } from '../rows/record-range.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { isRecord, keySizeOfRecord } from '../rows/rows.ts'
 import {
   keyRangeOf,

@@ -1,10 +1,11 @@
 // Reads a range of rows page by page, so that other work can run between pages. Some functions read only
 // LevelDB, and others merge in the overlay's unwritten rows.
 
+import { countWhile } from '../../runtime/binary-search.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { readAhead } from '../leveldb/read-ahead.ts'
 import { rowName } from '../rows/record.ts'
-import { countWhile, type RecordRange } from '../rows/record-range.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { DeferredRow } from './deferred-row.ts'
 import type { RowIterator, RowRange, Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'

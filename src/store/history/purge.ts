@@ -5,6 +5,7 @@
 // that did not exist. Each purged change is rewritten as a separate row in `historyChanges`, and its original
 // bytes in `historyTimeline` are overwritten with zeros.
 
+import { countWhile } from '../../runtime/binary-search.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { Row } from '../engine/overlay.ts'
 import { rowsWithin } from '../engine/pages.ts'
@@ -17,7 +18,6 @@ import {
   sealHistoryRow,
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
-import { countWhile } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
 import type { ObsoleteRow } from './histories.ts'
 import { missingRowError } from './history-view.ts'

@@ -1,11 +1,12 @@
 // Range tombstones. A tombstone hides the key ranges that one command has deleted, until their rows are
 // removed (`safety.md`, rule 22).
 
+import { countWhile } from '../../runtime/binary-search.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { ChangeInfo } from '../model/history.ts'
 import { encode, u48 } from './layout.ts'
 import { rowName, type StoredRecord } from './record.ts'
-import { countWhile, type RecordRange } from './record-range.ts'
+import type { RecordRange } from './record-range.ts'
 import { type SealedRow, sealJson, tables, unsealJson } from './rows.ts'
 
 /** A range of LevelDB keys in string form (`rowName`), from `from`, inclusive, to `to`, exclusive. */

@@ -2,7 +2,7 @@
 // seeking cost about the same at any size.
 
 import assert from 'node:assert/strict'
-import { countWhile } from '../rows/record-range.ts'
+import { countWhile } from '../../runtime/binary-search.ts'
 
 /** A run with more items than this is split, because an insertion shifts the rest of its run. */
 const maxRunLength = 256

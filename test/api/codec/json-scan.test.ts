@@ -76,7 +76,7 @@ describe('the JSON scanner', () => {
 
   it("the JSON scanner extracts a field's value as written, without the whitespace between tokens", async () => {
     const blank = fc.constantFrom('', ' ', '\n  ', '\t\r\n')
-    const texts = { name: 'json', depth: 2 }
+    const texts = { name: 'json', depths: [2] }
     await fc.assert(
       fc.property(
         fc.array(fc.tuple(json, blank), { minLength: 1, maxLength: 5 }),
@@ -102,7 +102,7 @@ describe('the JSON scanner', () => {
 
   it('the JSON scanner does not count the items of a value that it extracts as raw text toward its item limit', () => {
     const source = `[{"json":[${'1,'.repeat(100)}1]}]`
-    const texts = { name: 'json', depth: 2 }
+    const texts = { name: 'json', depths: [2] }
     expect(scanned(source, 64, { extractedField: texts, maxFieldsAndItems: 2 })).toBeDefined()
     expect(scanned(source, 64, { maxFieldsAndItems: 2 })).toBeUndefined()
   })

@@ -1,0 +1,232 @@
+// Executes the writes of a batch. Each write is authorized and validated as if it were alone. Then they all go
+// to the node in one call, which keeps overlapping writes in order (`safety.md`, rule 16).
+
+import assert from 'node:assert/strict'
+import { responseCost } from '../budget/costs.ts'
+import type { Reservation } from '../budget/reservation.ts'
+import type { CommandResult, SettledResult } from '../node/node-api.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import { operationLimits } from '../protocol/rest.ts'
+import { RefusedKeys } from '../store/model/overlap.ts'
+import { type BatchItem, keysOfItem } from './batch-items.ts'
+import { type BatchIdempotency, type DataCommand, idempotencyInBatch } from './idempotency.ts'
+import { operations, type Response, responseOfResult } from './operations.ts'
+import { isWrite } from './parse.ts'
+import type { Permit } from './permit.ts'
+import { requireTrivetError } from './refusals.ts'
+import { Reply } from './reply.ts'
+import type { Service } from './service.ts'
+import {
+  hasGets,
+  reserveOrWait,
+  responseOfTransaction,
+  type TransactionResponse,
+  valueBytesOfGets,
+} from './transactions.ts'
+
+export type WriteResponse = Response | TransactionResponse
+
+type BatchWritesOptions = {
+  readonly idempotency: BatchIdempotency | undefined
+  /** If true, a write that the client will retry also fails the later writes that overlap it. */
+  readonly isOrdered: boolean
+  readonly openReservation: () => Reservation
+  /** Returns the batch's permit after this node has caught up with the leader. */
+  readonly permitAfterBarrier: () => Promise<Permit>
+  /** Called once for each write. `result` is absent unless this node has applied the write. */
+  readonly onResponse: (
+    item: BatchItem,
+    response: WriteResponse | TrivetError,
+    result?: CommandResult,
+  ) => void
+}
+
+type ValidWrite = { readonly item: BatchItem; readonly command: DataCommand }
+type CheckedWrite = ValidWrite | { readonly item: BatchItem; readonly error: TrivetError }
+
+export class BatchWrites {
+  readonly #service: Service
+  readonly #permit: Permit
+  readonly #options: BatchWritesOptions
+  readonly #refusedKeys = new RefusedKeys()
+  /** The size of the values that the batch's transactions have returned so far. */
+  #valueBytes = 0
+
+  constructor(service: Service, permit: Permit, options: BatchWritesOptions) {
+    this.#service = service
+    this.#permit = permit
+    this.#options = options
+  }
+
+  /** Executes the writes of one step. Rejects only if the client has disconnected. */
+  async execute(items: readonly BatchItem[]): Promise<void> {
+    if (items.length === 0) return
+    const checks = this.#checkAll(items)
+    let writes: readonly CheckedWrite[] = checks.every(isChecked) ? checks : await Promise.all(checks)
+    while (writes.some(returnsValues)) writes = await this.#proposeWithinMemory(writes)
+    await this.#propose(writes, this.#permit.signal)
+  }
+
+  #checkAll(items: readonly BatchItem[]): (CheckedWrite | Promise<CheckedWrite>)[] {
+    const { auth } = this.#service
+    const authorize = auth.authorizerForTargets(this.#permit)
+    return items.map((item) => {
+      const { target } = item
+      if (target === undefined) return this.#check(item, this.#permit)
+      try {
+        return this.#check(item, authorize(target))
+      } catch (error) {
+        requireTrivetError(error)
+        // This node's grants may be outdated (rule 20).
+        return this.#options
+          .permitAfterBarrier()
+          .then((permit) => this.#check(item, auth.authorizerForTargets(permit)(target)))
+          .catch((error: unknown) => failedWrite(item, error))
+      }
+    })
+  }
+
+  #check(item: BatchItem, permit: Permit): CheckedWrite | Promise<CheckedWrite> {
+    try {
+      const command = this.#commandOf(item, permit)
+      if (!(command instanceof Promise)) return { item, command }
+      return command.then(
+        ({ command }) => ({ item, command }),
+        (error: unknown) => failedWrite(item, error),
+      )
+    } catch (error) {
+      return failedWrite(item, error)
+    }
+  }
+
+  #commandOf(
+    { position, parsed }: BatchItem,
+    permit: Permit,
+  ): DataCommand | Promise<{ command: DataCommand }> {
+    if (parsed instanceof TrivetError) throw parsed
+    const { writes, transactions } = this.#service
+    const { operation, conditions, id } = parsed
+    const idempotency = idempotencyInBatch(this.#options.idempotency, position, id)
+    if (operation.type === 'transaction') return transactions.prepare(permit, operation, { idempotency })
+    if (operation.type === 'deleteRange') return writes.prepareRangeDelete(permit, operation, idempotency)
+    assert(isWrite(operation), 'the reads of a batch are executed separately')
+    return writes.commandOf(permit, { operation, conditions, idempotency })
+  }
+
+  /**
+   * Proposes as many writes as the response has room for the values of their gets, and returns the others.
+   * They may fit afterwards, because the estimates have a margin. A transaction that cannot fit is refused
+   * now: once it is committed, its client must get its values.
+   */
+  async #proposeWithinMemory(writes: readonly CheckedWrite[]): Promise<readonly CheckedWrite[]> {
+    const reservation = this.#options.openReservation()
+    let selection: { writes: readonly CheckedWrite[]; bytes: number }
+    try {
+      do selection = await this.#selectFitting(writes)
+      while (!(await reserveOrWait(reservation, selection.bytes, this.#permit)))
+    } catch (error) {
+      this.#permit.signal?.throwIfAborted()
+      return writes.map((write) => (returnsValues(write) ? failedWrite(write.item, error) : write))
+    }
+    const bytesBefore = this.#valueBytes
+    // Without the signal, because apply reads the values even if the client disconnects.
+    await reservation.keepReservedDuring(this.#propose(selection.writes, undefined))
+    reservation.forceResize(responseCost(this.#valueBytes - bytesBefore))
+    const laterWrites = writes.slice(selection.writes.length)
+    if (this.#service.clock.monotonic() < this.#permit.deadline) return laterWrites
+    return laterWrites.map((write) => ('error' in write ? write : failedWrite(write.item, noRoomError())))
+  }
+
+  async #selectFitting(
+    allWrites: readonly CheckedWrite[],
+  ): Promise<{ writes: CheckedWrite[]; bytes: number }> {
+    const commands = allWrites.map((write) => ('command' in write ? write.command : undefined))
+    const estimates = await this.#service.transactions.estimateGetBytes(this.#permit, commands)
+    const freeBytes = Math.max(0, operationLimits.answerBytes - this.#valueBytes)
+    const writes: CheckedWrite[] = []
+    let bytes = 0
+    for (const [at, write] of allWrites.entries()) {
+      // Apply refuses a single transaction whose values exceed the limit.
+      const estimate = Math.min(estimates[at] ?? 0, operationLimits.answerBytes)
+      if (bytes > 0 && bytes + estimate > freeBytes) break
+      if (estimate <= freeBytes) bytes += estimate
+      writes.push(estimate <= freeBytes ? write : failedWrite(write.item, noRoomError()))
+    }
+    return { writes, bytes }
+  }
+
+  async #propose(checkedWrites: readonly CheckedWrite[], signal: AbortSignal | undefined): Promise<void> {
+    const writes = checkedWrites.filter((write) => this.#acceptOrFail(write))
+    if (writes.length === 0) return
+    const { deadline, trace } = this.#permit
+    const results = await this.#service.writes.executeCommands(
+      writes.map(({ command }) => command),
+      { deadline, signal, trace, isOrdered: this.#options.isOrdered },
+    )
+    writes.forEach((write, at) => {
+      this.#respond(write, results[at])
+    })
+  }
+
+  #acceptOrFail(write: CheckedWrite): write is ValidWrite {
+    if ('error' in write) {
+      this.#fail(write.item, write.error)
+      return false
+    }
+    if (this.#refusedKeys.isEmpty) return true
+    const error = this.#refusedKeys.refuseIfOverlapping(keysOfItem(write.item))
+    if (error !== undefined) this.#options.onResponse(write.item, error)
+    return error === undefined
+  }
+
+  #respond({ item, command }: ValidWrite, result: SettledResult<CommandResult> | undefined): void {
+    assert(result !== undefined, 'every command has a result')
+    try {
+      if ('error' in result) throw result.error
+      this.#options.onResponse(item, this.#responseOf(command, result.value), result.value)
+    } catch (error) {
+      this.#fail(item, requireTrivetError(error), 'value' in result ? result.value : undefined)
+    }
+  }
+
+  /** Throws if apply has refused the command. */
+  #responseOf(command: DataCommand, result: CommandResult): WriteResponse {
+    if (command.type === 'transaction') {
+      this.#valueBytes += valueBytesOfGets(result)
+      return responseOfTransaction(this.#service.transactions.replyOf(this.#permit, command, result).unwrap())
+    }
+    const { token } = this.#permit
+    const { store } = command
+    if (command.type === 'deleteRange') {
+      const { revision, deleted } = new Reply(result, 'rangeDeleted', { token, store }).unwrap()
+      return { revision, deleted }
+    }
+    const { resultType } = operations[command.type]
+    return responseOfResult(new Reply(result, resultType, { token, store, key: command.key }).unwrap())
+  }
+
+  #fail(item: BatchItem, error: TrivetError, result?: CommandResult): void {
+    if (this.#options.isOrdered) this.#refusedKeys.add(keysOfItem(item), error)
+    this.#options.onResponse(item, error, result)
+  }
+}
+
+function isChecked(check: CheckedWrite | Promise<CheckedWrite>): check is CheckedWrite {
+  return !(check instanceof Promise)
+}
+
+function returnsValues(write: CheckedWrite): boolean {
+  return 'command' in write && hasGets(write.command)
+}
+
+function failedWrite(item: BatchItem, error: unknown): CheckedWrite {
+  return { item, error: requireTrivetError(error) }
+}
+
+function noRoomError(): TrivetError {
+  return new TrivetError(
+    'overloaded',
+    'The transactions of this batch read too many bytes together, so this write has no effect: send it again',
+    { limit: operationLimits.answerBytes },
+  )
+}
