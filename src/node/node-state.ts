@@ -84,6 +84,10 @@ export class NodeState implements LocalState {
   }
 
   /** The last log index that the state has applied; 0 while there is no state. */
+  get versionInForce(): number {
+    return this.#machine?.commandVersion ?? 0
+  }
+
   get lastApplied(): number {
     return this.#machine?.lastApplied ?? 0
   }

@@ -5,6 +5,9 @@ import { randomBytes } from 'node:crypto'
 import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
+import { supports } from '../store/model/features.ts'
+import { identityOf } from '../store/model/identity.ts'
+import { lazySessionId, sessionIdRandomBytes } from '../store/model/session-id.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
 import { type DataCommand, type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
 import { checkBounds, checkKey, checkValueSize, type KeyRangeBounds } from './limits.ts'
@@ -13,6 +16,9 @@ import { type Permit, requireRole } from './permit.ts'
 import type { RangeDeleteLimit } from './range-limit.ts'
 import { type CommandSender, requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
+
+/** A session's id is as old as the state that it is made from. So a node that lags far makes no ids. */
+const sessionIdStaleness = { maxMs: 10_000, seenIndex: 0, seenRevision: 0 }
 
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
   readonly operation: KeyWrite<Type>
@@ -127,11 +133,22 @@ export class Writes extends ServicePart {
     return { command: withRequestId(command, idempotency) }
   }
 
-  /** Opens a session, in which a client numbers its writes. */
+  /**
+   * Returns the id of a new session, in which a client numbers its writes. That takes a commit, whose result
+   * is `reply`, only until the cluster has lazy sessions.
+   */
   async openSession(
     permit: Permit,
-  ): Promise<{ readonly session: string; readonly reply: Reply<'sessionOpened'> }> {
+  ): Promise<{ readonly session: string; readonly reply?: Reply<'sessionOpened'> }> {
     requireRole(permit.token, 'data')
+    const { state, leader } = this.node
+    if (supports(state.versionInForce, 'lazySessions')) {
+      // A node without a leader must refuse now, while the client still knows that its write has no effect.
+      const staleness = leader === undefined ? undefined : sessionIdStaleness
+      const { token } = await this.auth.authorize({ ...permit, mode: 'read', staleness })
+      const scope = { clusterId: state.clusterId, identity: identityOf(token) }
+      return { session: lazySessionId(scope, state.lastApplied, randomBytes(sessionIdRandomBytes)) }
+    }
     // The session id is random. A counter could repeat an id from an earlier cluster, and a client that still
     // has that id would then share this session.
     const session = randomBytes(16).toString('base64url')

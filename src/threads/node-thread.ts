@@ -40,6 +40,7 @@ export class NodeThreadClient {
   nodeStatus: Omit<ThreadMessage, 'responses' | 'changedTokens' | 'changedStores' | 'hasMoreStores'> = {
     revision: 0,
     lastApplied: 0,
+    versionInForce: 0,
     leader: undefined,
     commandVersion: 0,
     time: Date.now() - performance.now(),

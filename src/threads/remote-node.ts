@@ -81,6 +81,10 @@ class RemoteState implements StateReader {
     return this.#nodeThread.nodeStatus.revision
   }
 
+  get versionInForce(): number {
+    return this.#nodeThread.nodeStatus.versionInForce
+  }
+
   get lastApplied(): number {
     return this.#nodeThread.nodeStatus.lastApplied
   }

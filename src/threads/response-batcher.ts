@@ -105,6 +105,7 @@ export class ResponseBatcher {
     const message: ThreadMessage = {
       revision,
       lastApplied: state.lastApplied,
+      versionInForce: state.versionInForce,
       leader,
       commandVersion,
       time,

@@ -61,6 +61,7 @@ export type RpcResponse =
 export type ThreadMessage = {
   readonly revision: number
   readonly lastApplied: number
+  readonly versionInForce: number
   readonly leader: string | undefined
   readonly commandVersion: number
   readonly time: number

@@ -33,7 +33,7 @@ const pinned = {
   'caller-at-leader': 8,
   'caller-at-follower': 12,
   'many-callers': 6,
-  'new-client': 12,
+  'new-client': 8,
   'large-values': 1,
 }
 

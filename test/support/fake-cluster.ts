@@ -26,6 +26,8 @@ export class FakeApi {
    * and so on.
    */
   readonly numbers: string[] = []
+  /** The ids of all sessions whose writes have passed a proxy. */
+  readonly sessions: string[] = []
   readonly #api: Api
   readonly #proxies: FaultProxy[] = []
   #expiredSessions = 0
@@ -68,11 +70,6 @@ export class FakeApi {
     return this.node.state.revision
   }
 
-  /** The ids of all sessions that were ever opened. */
-  get sessions(): readonly string[] {
-    return this.node.executed.flatMap((command) => (command.type === 'openSession' ? [command.session] : []))
-  }
-
   /** Makes the node forget all current sessions, as it would after ten idle minutes. */
   expireSessions(): void {
     this.#expiredSessions = this.sessions.length
@@ -102,6 +99,7 @@ export class FakeApi {
     const { headers } = request
     const [, id, rest] = /^([\w-]+)(;.*)$/.exec(String(headers['trivet-session'])) ?? []
     if (id === undefined) return headers
+    if (!this.sessions.includes(id)) this.sessions.push(id)
     const number = this.sessions.indexOf(id) + 1
     const writes = operationsOf(request)?.map(({ seq }) => `; seq=${seq}`) ?? ['']
     this.numbers.push(...writes.map((seq) => `session-${number}${seq}${rest}`))

@@ -106,7 +106,7 @@ export function del(key: string | Uint8Array, options: Omit<SetOptions, 'content
 }
 
 /** The id of the n-th session. */
-function sessionId(n: number): string {
+export function sessionId(n: number): string {
   return String(n).padStart(22, 's')
 }
 

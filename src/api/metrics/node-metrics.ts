@@ -70,7 +70,11 @@ export function nodeMetrics(node: NodeStats, server: ServerStats): object[] {
   ]
 }
 
-function stateMetrics({ stores, apps, metrics: { leases, expiringTokens = [] } }: NodeStats): object[] {
+function stateMetrics({
+  stores,
+  apps,
+  metrics: { leases, sessions, expiringTokens = [] },
+}: NodeStats): object[] {
   const storeSizeSeries = (field: 'keys' | 'bytes') =>
     seriesBy(
       'store',
@@ -92,6 +96,16 @@ function stateMetrics({ stores, apps, metrics: { leases, expiringTokens = [] } }
     ),
     gauge('trivet_leases', 'Leases of the cluster', leases?.leases),
     gauge('trivet_leased_keys', 'Keys that are attached to a lease', leases?.keys),
+    gauge(
+      'trivet_sessions',
+      'Open sessions of the cluster, in which clients number their writes',
+      sessions?.sessions,
+    ),
+    gauge(
+      'trivet_session_usage_ratio',
+      'The used part of the fullest limit on the sessions of a token, a team or the cluster',
+      sessions?.ratio,
+    ),
     gauge(
       'trivet_token_expires_in_seconds',
       'The time left for the 100 tokens that expire next, without those that a service has minted',

@@ -15,7 +15,7 @@ export const sessionRoute = route({
   resultSchema: Session,
   handler: async ({ service, permit, response }) => {
     const { session, reply } = await service.writes.openSession(permit)
-    response.recordWriteAndGetOutcome(reply)
+    if (reply !== undefined) response.recordWriteAndGetOutcome(reply)
     return { session }
   },
 })

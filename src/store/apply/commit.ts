@@ -13,6 +13,7 @@ import type { CommandStep } from './steps.ts'
 
 /** The parts of the state that commands read and change. */
 export type CommandState = ChangeContext & {
+  readonly clusterId: string
   readonly changes: RecordChanges
   readonly clientOutcomes: ClientOutcomeTable
   /**

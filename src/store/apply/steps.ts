@@ -125,10 +125,15 @@ export type ReadContext = {
  * exempt from the team and cluster limits. Otherwise tokens that have exhausted these limits would also block
  * the admin who wants to revoke them.
  */
-export function writeSenderOf(token: Token, { commandVersion }: ReadContext): WriteSender {
+export function writeSenderOf(
+  token: Token,
+  { commandVersion, clusterId }: { readonly commandVersion: number; readonly clusterId: string },
+): WriteSender {
+  const mayOpenSession = supports(commandVersion, 'lazySessions') && token.principal.type !== 'monitor'
   const isSubjectToTeamLimits = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
   return {
     owner: ownerOf(token, commandVersion),
+    lazySessionClusterId: mayOpenSession ? clusterId : undefined,
     hasTeamLimits: isSubjectToTeamLimits,
     subjectShare: token.share,
   }

@@ -129,6 +129,9 @@ export const featureVersions = {
    * rule's `forget` setting, which expires unused tokens, applies to tokens that earlier logins have created.
    */
   subjectShares: 10,
+
+  /** The first write of a session opens it, so a new client needs no `openSession` (`session-id.ts`). */
+  lazySessions: 11,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

@@ -68,8 +68,10 @@ const replicatedLimits = {
   clusterGrantBytes: 64 * mebibyte,
   /** A session expires if it is unused for this many milliseconds of log time. */
   sessionMs: 10 * 60_000,
-  /** The most open sessions of one token. */
+  /** The command `openSession` is refused if its token has this many open sessions. */
   tokenSessions: 10_000,
+  /** The same limit for a session that its first write opens. It allows 166 new clients a second. */
+  tokenLazySessions: 100_000,
   /** A write's sequence number may be at most this far above the last acknowledged number of its session. */
   sessionWrites: 1024,
   /**

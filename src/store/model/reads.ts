@@ -81,6 +81,8 @@ export interface StateReader {
   /** The revision of the last write that this node has applied. */
   readonly revision: number
   readonly lastApplied: number
+  /** The command version whose rules are in force. The cluster may already accept a higher version. */
+  readonly versionInForce: number
   readonly clusterId: string
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined

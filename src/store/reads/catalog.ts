@@ -10,6 +10,7 @@ import type { ListBytes } from '../model/reads.ts'
 import type { AppStatus, StoreStatus } from '../model/stores.ts'
 import type { Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
+import type { SessionUsage } from '../tables/sessions.ts'
 import { statusOf } from '../tables/stores.ts'
 
 /** The approximate memory of one store in a listing, in bytes. */
@@ -88,6 +89,10 @@ export class Catalog {
   /** Returns up to `limit` tokens that expire next (`TokenTable.nextToExpire`). */
   expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
     return this.#appliedState.tokens.nextToExpire(limit)
+  }
+
+  get sessionUsage(): SessionUsage {
+    return this.#appliedState.clientOutcomes.sessionUsage(this.#appliedState.commandVersion)
   }
 
   get leaseUsage(): LeaseUsage {

@@ -7,7 +7,7 @@ import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { type ExpiredRow, type IdempotencyKeys, isOutcomeKept } from './idempotency.ts'
 import type { LogPoint } from './log-point.ts'
-import type { Sessions } from './sessions.ts'
+import type { Sessions, SessionUsage } from './sessions.ts'
 import type { WriteSender } from './shares.ts'
 
 /** A write with a request id, which its client may retry. */
@@ -96,6 +96,10 @@ export class ClientOutcomeTable {
       digest: requestId.digest,
       outcome,
     })
+  }
+
+  sessionUsage(commandVersion: number): SessionUsage {
+    return this.#sessions.usage(commandVersion)
   }
 
   /** Returns the session rows that have changed since the last call, for the next LevelDB batch. */

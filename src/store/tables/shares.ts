@@ -7,6 +7,8 @@ import type { Outcome } from '../model/outcomes.ts'
 /** The facts about a write's sender that the limits on sessions and idempotency keys need. */
 export type WriteSender = {
   readonly owner: Owner
+  /** The cluster's id, which the id of a lazy session must match. Undefined if the write may open no session. */
+  readonly lazySessionClusterId?: string | undefined
   /** Whether the write counts against the limits of the sender's team and of the whole cluster. */
   readonly hasTeamLimits: boolean
   /**
@@ -50,6 +52,13 @@ export class UsageCounter {
     if (amount === 0) return undefined
     if (this.usageOf(team) + amount > limits.team) return 'team'
     return this.#total + amount > limits.cluster ? 'cluster' : undefined
+  }
+
+  /** The used part of the cluster's limit, or of the fullest team's limit if that is more. */
+  fullestRatio(limits: TeamAndClusterLimits): number {
+    let ratio = this.#total / limits.cluster
+    for (const usage of this.#byTeam.values()) ratio = Math.max(ratio, usage / limits.team)
+    return ratio
   }
 }
 

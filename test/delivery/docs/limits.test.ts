@@ -95,7 +95,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
     'name of a store, node or token': [maxNameLength],
     'token secrets': [limits.tokenSecrets, limits.tokens, limits.clusterTokens],
     'size of all grants': [limits.teamGrantBytes, limits.clusterGrantBytes],
-    sessions: [limits.tokenSessions, limits.teamSessionBytes, limits.clusterSessionBytes],
+    sessions: [limits.tokenLazySessions, limits.teamSessionBytes, limits.clusterSessionBytes],
     'idempotency keys': [
       limits.tokenIdempotencyKeys,
       limits.teamIdempotencyKeys,

@@ -138,11 +138,11 @@ function sessionShares(sender: Sender, live: readonly Session[], more: number): 
   ]
 }
 
-export function refuseSession(sender: Sender, live: readonly Session[]): Refused | undefined {
+export function refuseSession(sender: Sender, live: readonly Session[], limit: number): Refused | undefined {
   const own = live.filter(({ owner }) => owner === sender.owner)
   return firstExceeded('overloaded', [
     ...sessionShares(sender, live, 512),
-    ['sessions of a principal', own.length + 1, sender.limits.tokenSessions],
+    ['sessions of a principal', own.length + 1, limit],
   ])
 }
 

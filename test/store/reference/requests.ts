@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Command, RequestId, RetryableCommand } from '../../../src/store/model/commands.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
+import { indexOfLazySession } from '../../../src/store/model/session-id.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { holderOf, identityOf, mayAccess } from './access.ts'
 import { administer, collect } from './administration.ts'
@@ -14,7 +15,13 @@ import type { Model } from './state.ts'
 import { transact } from './transactions.ts'
 import { applyWriteSet } from './write-set.ts'
 
-export type ModelSession = Ownership & { used: number; acked: number; outcomes: Map<number, Outcome> }
+export type ModelSession = Ownership & {
+  readonly isLazy: boolean
+  usedIndex: number
+  used: number
+  acked: number
+  outcomes: Map<number, Outcome>
+}
 
 export type ModelKey = Ownership & { readonly at: number; readonly digest: string; readonly outcome: Outcome }
 
@@ -57,15 +64,7 @@ export function execute(model: Model, command: Command): Outcome {
     if (token.principal.type === 'monitor') return { type: 'refused', code: 'access-denied' }
     const { session } = command
     if (model.sessions.has(session)) return { type: 'refused', code: 'invalid-request' }
-    const limitRefusal = refuseSession(senderOf(model, token), liveSessions(model))
-    if (limitRefusal !== undefined) return limitRefusal
-    model.sessions.set(session, {
-      ...ownershipOf(token, model.version),
-      used: model.time,
-      acked: 0,
-      outcomes: new Map(),
-    })
-    return { type: 'sessionOpened' }
+    return openSession(model, token, session, false)
   }
   if (command.type === 'audit')
     return model.audit.decide(command, token, (store, prefix) =>
@@ -79,6 +78,30 @@ export function execute(model: Model, command: Command): Outcome {
     : underKey(model, token, requestId, command)
 }
 
+function openSession(model: Model, token: Token, id: string, isLazy: boolean): Outcome {
+  const limit = isLazy ? model.limits.tokenLazySessions : model.limits.tokenSessions
+  const limitRefusal = refuseSession(senderOf(model, token), liveSessions(model), limit)
+  if (limitRefusal !== undefined) return limitRefusal
+  const use = { used: model.time, usedIndex: model.index }
+  model.sessions.set(id, {
+    ...ownershipOf(token, model.version),
+    ...use,
+    isLazy,
+    acked: 0,
+    outcomes: new Map(),
+  })
+  return { type: 'sessionOpened' }
+}
+
+function opensLazySession(model: Model, token: Token, id: string): boolean {
+  if (model.version < 11 || token.principal.type === 'monitor' || model.sessions.has(id)) return false
+  const index = indexOfLazySession(id, { clusterId: model.clusterId, identity: identityOf(token) })
+  if (index === undefined || index >= model.index) return false
+  return ![...model.sessions.values()].some(
+    (one) => one.isLazy && !isAlive(model, one) && one.usedIndex > index,
+  )
+}
+
 function inSession(
   model: Model,
   token: Token,
@@ -86,11 +109,16 @@ function inSession(
   command: RetryableCommand,
 ): Outcome {
   const { seq, acked } = requestId
+  if (opensLazySession(model, token, requestId.session)) {
+    const opening = openSession(model, token, requestId.session, true)
+    if (opening.type === 'refused') return opening
+  }
   const session = model.sessions.get(requestId.session)
   if (session === undefined || session.owner !== identityOf(token) || !isAlive(model, session)) {
     return { type: 'refused', code: 'session-expired' }
   }
   session.used = model.time
+  session.usedIndex = model.index
   model.sessions.delete(requestId.session)
   model.sessions.set(requestId.session, session)
   session.acked = Math.max(session.acked, acked)

@@ -43,6 +43,9 @@ export class Model {
   author: string | undefined
   /** The sessions, least recently used first. An expired session stays until an entry removes it. */
   readonly sessions = new Map<string, ModelSession>()
+  /** The index of the current entry, and the cluster's id. Only lazy sessions depend on them. */
+  index = 0
+  clusterId = bootstrapRecord.clusterId
   readonly keys = new Map<string, ModelKey>()
   /**
    * The records that the current command has written. They exist until the command has ended, even if they
@@ -77,7 +80,9 @@ export class Model {
   set time(time: number) {
     this.#time = time
     const ended = [...this.sessions].filter(([, session]) => !isAlive(this, session))
-    for (const [id] of ended.slice(0, this.limits.forgottenPerEntry)) this.sessions.delete(id)
+    const [kept] = ended.findLast(([, { isLazy }]) => isLazy) ?? []
+    for (const [id] of ended.filter(([id]) => id !== kept).slice(0, this.limits.forgottenPerEntry))
+      this.sessions.delete(id)
     const due = [...this.leases].filter(([, { expires }]) => expires <= time)
     due.sort(([a, left], [b, right]) => left.expires - right.expires || (a < b ? -1 : 1))
     for (const [id] of due) endLease(this, id)

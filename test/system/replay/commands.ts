@@ -8,17 +8,20 @@ import type {
   RequestId,
   TransactionCondition,
 } from '../../../src/store/model/commands.ts'
+import { supports } from '../../../src/store/model/features.ts'
+import { identityOf } from '../../../src/store/model/identity.ts'
 import {
   type Expectation,
   fingerprintOf,
   ListingDigest,
   type ScriptWrite,
 } from '../../../src/store/model/scripts.ts'
+import { lazySessionId, sessionIdRandomBytes } from '../../../src/store/model/session-id.ts'
 import type { Principal, Token } from '../../../src/store/model/tokens.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { Random } from '../../../src/testing/simulator/random.ts'
 import { transaction } from '../../store/random-logs/logs.ts'
-import { bytes, inSession, openSession, underKey } from '../../support/state-fixtures.ts'
+import { bytes, inSession, openSession, sessionId, underKey } from '../../support/state-fixtures.ts'
 
 const names = ['t1', 't2', 't3']
 const leases = ['1', '2', '3'].map((digit) => digit.repeat(32))
@@ -39,10 +42,9 @@ export const appToken = {
 
 /** The state, tokens and store that the generated commands refer to. */
 export type CommandTarget = {
-  readonly state: () => {
-    readonly time: number
+  readonly state: () => Pick<StateMachine, 'time' | 'clusterId' | 'commandVersion' | 'lastApplied'> & {
     readonly reads: Pick<StateMachine['reads'], 'get' | 'list'>
-    readonly catalog: Pick<StateMachine['catalog'], 'tokens'>
+    readonly catalog: Pick<StateMachine['catalog'], 'token' | 'tokens'>
     readonly garbage: Pick<StateMachine['garbage'], 'findExpiredItems' | 'droppedStoreNumbers'>
   }
   /** The hash of a token that is never revoked. */
@@ -81,7 +83,7 @@ export class CommandSource {
    * The last session and lease that each token has opened, so that most of a token's requests name a session
    * or lease that it owns.
    */
-  readonly #sessions = new Map<string, { readonly n: number; seq: number }>()
+  readonly #sessions = new Map<string, { readonly id: string; seq: number }>()
   readonly #leases = new Map<string, string>()
   #lastGenerator: CommandGenerator | undefined
 
@@ -233,7 +235,8 @@ export class CommandSource {
         () => {
           const { hash: token } = this.#token()
           const n = random.below(4)
-          if (!this.#sessions.has(token) || random.happens(0.3)) this.#sessions.set(token, { n, seq: 0 })
+          if (!this.#sessions.has(token) || random.happens(0.3))
+            this.#sessions.set(token, { id: this.#sessionId(n, token), seq: 0 })
           return openSession(n, token)
         },
       ],
@@ -327,10 +330,20 @@ export class CommandSource {
       return { token, ...underKey(`k${random.below(6)}`) }
     if (session === undefined) return { token, ...inSession(random.below(4), 1) }
     if (session.seq === 0 || random.happens(0.8)) session.seq += 1
-    return {
-      token,
-      ...inSession(session.n, session.seq, random.happens(0.3) ? random.below(session.seq) : 0),
-    }
+    const acked = random.happens(0.3) ? random.below(session.seq) : 0
+    return { token, requestId: { type: 'session', session: session.id, seq: session.seq, acked } }
+  }
+
+  /** Half of the sessions are lazy, so that they share their limits with sessions that a command opens. */
+  #sessionId(n: number, hash: string): string {
+    const { catalog, clusterId, commandVersion, lastApplied } = this.#target.state()
+    const token = catalog.token(hash)
+    if (n % 2 === 0 || token === undefined || !supports(commandVersion, 'lazySessions')) return sessionId(n)
+    return lazySessionId(
+      { clusterId, identity: identityOf(token) },
+      lastApplied,
+      Buffer.alloc(sessionIdRandomBytes, n),
+    )
   }
 
   #token(): Pick<Token, 'hash' | 'principal'> {

@@ -203,6 +203,7 @@ async function checkModel(
 ): Promise<void> {
   const model = new Model(cluster.bootstrapRecord, cluster.limits)
   for (const [at, { time, acked, commands }] of recorded.entries.entries()) {
+    model.index = at + 1
     model.time = time
     const answers = model.applyBatch(batch(commands, { acked, understood: understood(at + 1) }))
     expectSameOutcomes(recorded.observations[at + 1]?.applied ?? [], answers)

@@ -55,11 +55,13 @@ export class ModelOracle {
   }
 
   /**
-   * Sets the model's initial command version. A cluster that is upgraded during the run is bootstrapped with
-   * an earlier version.
+   * Sets the model's cluster id and initial command version. A cluster that is upgraded during the run is
+   * bootstrapped with an earlier version.
    */
-  bootstrapped(version: number): void {
-    if (this.#revisions.length === 0) this.#model.version = version
+  bootstrapped(record: { readonly commandVersion: number; readonly clusterId: string }): void {
+    if (this.#revisions.length > 0) return
+    this.#model.version = record.commandVersion
+    this.#model.clusterId = record.clusterId
   }
 
   /** The expiries that the log has caused so far, as calls to add to the clients' history. */
@@ -83,6 +85,7 @@ export class ModelOracle {
   committed(entry: Entry): void {
     const model = this.#model
     const { time = 0, batches } = entry.type === 'commands' ? decodeEntryData(entry.data) : {}
+    model.index = entry.index
     model.time = Math.max(model.time, time)
     if (batches !== undefined) {
       for (const batch of batches) model.applyBatch(batch)

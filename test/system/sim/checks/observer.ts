@@ -200,7 +200,7 @@ export class Observer {
         continue
       }
       this.#must(machine.hasState, 'the log names a state that is there (rule 6)', () => machine.id)
-      this.#oracle.bootstrapped(inside.wal.base.bootstrapRecord.commandVersion)
+      this.#oracle.bootstrapped(inside.wal.base.bootstrapRecord)
       this.#checkMachine(machine, inside)
     }
   }

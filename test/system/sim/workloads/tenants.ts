@@ -48,6 +48,9 @@ export class TenantClients {
       const { state, internals: inside, time } = cluster.node(id)
       return {
         time: inside?.machine?.time ?? time,
+        clusterId: inside?.machine?.clusterId ?? '',
+        commandVersion: state.versionInForce,
+        lastApplied: state.lastApplied,
         catalog: state,
         reads: state,
         garbage: {

@@ -1,0 +1,38 @@
+// Tests clients that connect for a single request.
+
+import { expect, it } from 'vitest'
+import { connect } from '../../../src/sdk/index.ts'
+import { simulate } from '../../../src/testing/index.ts'
+
+it("a new client's first write takes one log entry, through any node", () =>
+  simulate({ seed: 1 }, async (cluster) => {
+    const lastApplied = async () => {
+      await cluster.advance('2s')
+      return Math.max(...(await cluster.client().cluster()).members.map((member) => member.lastApplied ?? 0))
+    }
+    const before = await lastApplied()
+    for (const endpoint of cluster.endpoints) {
+      await using client = connect({ endpoints: [endpoint], token: cluster.token, discover: false })
+      await client.store('default').increment('visits')
+    }
+    expect((await lastApplied()) - before).toBe(cluster.endpoints.length)
+  }))
+
+it('a first write counts once if its response is lost, and a proxy delivers copies much later (rule 18)', () =>
+  simulate({ seed: 1, nodes: 1 }, async (cluster) => {
+    let sendCopy: (() => Promise<Response>) | undefined
+    await using client = connect({
+      endpoints: cluster.endpoints,
+      token: cluster.token,
+      fetch: async (url, init) => {
+        const response = await fetch(url, init)
+        if (sendCopy !== undefined || init.method === 'GET' || url.endsWith('/v1/sessions')) return response
+        sendCopy = () => fetch(url, { ...init, signal: null })
+        throw new TypeError('fetch failed')
+      },
+    })
+    expect(await client.store('default').increment('visits')).toBe(1n)
+    await cluster.advance('11m')
+    expect(await (await sendCopy?.())?.text()).toContain('session-expired')
+    expect(await client.store('default').increment('visits')).toBe(2n)
+  }))
