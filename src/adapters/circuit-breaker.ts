@@ -7,7 +7,7 @@
 
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
 import { maxStaleOf } from '../sdk/model/staleness.ts'
-import { isTransient, isTrivetError } from '../sdk/support/failures.ts'
+import { isTransient, isTrivetError, queueTimeoutErrors } from '../sdk/support/failures.ts'
 import { hasIsolatedRequests } from '../sdk/support/runtime.ts'
 
 const probeIntervalMs = 1000
@@ -102,11 +102,15 @@ export class CircuitBreaker {
 
 /**
  * Whether an error means that the cluster is unavailable. A full or overloaded cluster does not count,
- * because it still serves other calls.
+ * because it still serves other calls. Nor does a write that timed out before it left the client.
  */
 function isOutage(error: unknown): error is TrivetError {
   return (
-    isTrivetError(error) && isTransient(error) && error.code !== 'storage-full' && error.code !== 'overloaded'
+    isTrivetError(error) &&
+    isTransient(error) &&
+    error.code !== 'storage-full' &&
+    error.code !== 'overloaded' &&
+    !queueTimeoutErrors.has(error)
   )
 }
 

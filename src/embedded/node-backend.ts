@@ -35,7 +35,7 @@ import type {
   WriteOptions,
 } from '../sdk/model/types.ts'
 import type { UndoBackend } from '../sdk/model/undo-types.ts'
-import { type WriteOrderOptions, writeTargetsOf } from '../sdk/model/write-order.ts'
+import type { WriteOrderOptions } from '../sdk/model/write-order.ts'
 import { type AuditOptions, formatSince, type UsageOptions } from '../sdk/rest/audit.ts'
 import type { RestLeases } from '../sdk/rest/leases.ts'
 import type { CommandCaller } from '../service/admin.ts'
@@ -46,15 +46,15 @@ import type { Idempotency } from '../service/idempotency.ts'
 import { parseOptionalPoint } from '../service/input/point.ts'
 import { grantedLeaseId } from '../service/leases.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
-import { responseOfResult } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
 import { tryReadTransaction } from '../service/read-transaction.ts'
 import type { Service } from '../service/service.ts'
-import { executeSingle } from '../service/single.ts'
+import { readSingle } from '../service/single.ts'
 import { entryHeadOf, keyText } from './entries.ts'
 import { nodeUndo } from './node-undo.ts'
 import { watchNode } from './node-watch.ts'
-import { embeddedDialect, NodeWrites } from './node-writes.ts'
+import { NodeWrites } from './node-writes.ts'
+import { embeddedDialect, keyWrite, rangeDelete, transactionWrite } from './write-kinds.ts'
 
 type BackendOptions = {
   /** The name of the token that the application acts as. */
@@ -132,8 +132,8 @@ export class NodeBackend implements Backend {
       idempotency: idempotencyOf(options),
     }
     const response = isWrite(operation)
-      ? this.#writes.write(operation, call, options)
-      : executeSingle(this.#service, call, operation, embeddedDialect)
+      ? this.#writes.write(keyWrite(this.#service, call, operation), options)
+      : readSingle(this.#service, call, operation, embeddedDialect)
     return readSingleResult(operation, await response)
   }
 
@@ -142,52 +142,26 @@ export class NodeBackend implements Backend {
     bounds: KeyBounds,
     options: WriteOptions & WriteOrderOptions,
   ): Promise<RangeDeleted> {
-    const { auth, writes } = this.#service
-    const call = this.#serviceCallOf(options)
-    return this.#writes.runInOrder(
-      { writeTargets: [{ type: 'range', store, bounds }], call, options },
-      async () => {
-        const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
-        const permit = await auth.authorize({ ...call, mode: 'write', target })
-        const { revision, deleted } = (
-          await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
-        ).unwrap()
-        return { revision, deleted }
-      },
-    )
+    const call = { ...this.#serviceCallOf(options), idempotency: idempotencyOf(options) }
+    return this.#writes.write(rangeDelete(this.#service, call, store, bounds), options)
   }
 
   async transact(
     transaction: TransactionRequest,
     options: WriteOptions & StalenessOptions & WriteOrderOptions,
   ): Promise<TransactionOutcome> {
-    const call = this.#serviceCallOf(options)
-    return this.#writes.runInOrder({ writeTargets: writeTargetsOf(transaction), call, options }, () =>
-      this.#transact(transaction, call, options),
-    )
-  }
-
-  async #transact(
-    transaction: TransactionRequest,
-    call: Call,
-    options: WriteOptions & StalenessOptions,
-  ): Promise<TransactionOutcome> {
-    const { auth, transactions } = this.#service
-    const permit = await auth.authorize({ ...call, mode: 'write', role: 'data' })
-    const parsedTransaction = await transactions.parse(permit, transaction, embeddedDialect)
-    const readOnlyResponse = await tryReadTransaction(this.#service, permit, parsedTransaction, {
-      staleness: stalenessOf(options),
-    })
-    if (readOnlyResponse !== undefined) return readTransaction(transaction, readOnlyResponse).outcome
-    const outcome = (
-      await transactions.execute(permit, parsedTransaction, {
-        allowUnknownStores: true,
-        idempotency: idempotencyOf(options),
+    const call = { ...this.#serviceCallOf(options), idempotency: idempotencyOf(options) }
+    const write = transactionWrite(this.#service, call, transaction)
+    if (write.writeTargets.length === 0 && call.idempotency === undefined) {
+      const { auth, transactions } = this.#service
+      const permit = await auth.authorize({ ...call, mode: 'write', role: 'data' })
+      const parsedTransaction = await transactions.parse(permit, transaction, embeddedDialect)
+      const response = await tryReadTransaction(this.#service, permit, parsedTransaction, {
+        staleness: stalenessOf(options),
       })
-    ).unwrap()
-    return requireCompleteOutcome(
-      readTransaction(transaction, { ...outcome, results: outcome.results.map(responseOfResult) }),
-    )
+      if (response !== undefined) return readTransaction(transaction, response).outcome
+    }
+    return requireCompleteOutcome(readTransaction(transaction, await this.#writes.write(write, options)))
   }
 
   async *list(

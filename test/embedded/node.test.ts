@@ -102,6 +102,16 @@ describe('a store of an embedded node', () => {
     expect(await Promise.all(sums)).toEqual(sums.map((_, n) => BigInt(n + 1)))
   })
 
+  it('proposes queued transactions and range deletes of one key together, in call order (rule 18)', async () => {
+    const store = await node.open('default', { as: 'admin' })
+    const rounds = Array.from({ length: 20 }, (_, n) =>
+      Promise.all([store.deleteRange({ prefix: 'busy' }), store.incrementDetailed('busy', n)]),
+    )
+    await rounds[0]
+    expect(Number(await store.getText('busy', { consistency: 'stale' }))).toBeGreaterThan(1)
+    expect((await Promise.all(rounds)).map(([, { value }]) => Number(value))).toEqual([...rounds.keys()])
+  })
+
   it('lets only an admin token read the audit log and the usage statistics of an embedded node', async () => {
     await (await node.open('default', { as: 'reader' })).get('a/1')
     expect((await node.audit({ as: 'admin', limit: 1 })).entries).toMatchObject([

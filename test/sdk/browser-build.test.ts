@@ -78,7 +78,7 @@ it('the browser bundle stays within its size budget, and needs no Node API', asy
   const bytes = gzipSync(chunk.code).length
   // The size has a budget, so that the bundle grows only by a deliberate decision.
   expect(bytes).toBeGreaterThan(5000)
-  expect(bytes).toBeLessThan(68_000)
+  expect(bytes).toBeLessThan(70_000)
 })
 
 it('the Mattermost driver imports no package, and only five files of the protocol', async () => {

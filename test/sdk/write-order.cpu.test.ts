@@ -226,11 +226,122 @@ describe('the writes of one key (rule 18)', () => {
     }))
 })
 
+describe('every kind of write in one batch (rule 18)', () => {
+  const lost: Fault = (pass) => pass().then(() => Promise.reject(new TypeError('fetch failed')))
+  const olderNode: Fault = async () =>
+    Response.json({ status: 400, code: 'invalid-request', field: 'ordered' }, { status: 400 })
+
+  it.each([
+    ['succeeds', slow(0), 1],
+    ['loses its response', lost, 2],
+    ['is refused', refused(503, 'no-leader'), 2],
+    ['is too large for a proxy', refused(413, 'request-too-large'), 3],
+    ['meets an older node', olderNode, 17],
+  ])('overlapping writes apply once and in order if their batch %s', (_, fault, requestCount) =>
+    withClient(async ({ store, faults, requests }) => {
+      faults.push(fault)
+      const rounds = times(3, (n) =>
+        Promise.all([
+          store.set('p/k', large),
+          store.deleteRange({ prefix: 'p/' }),
+          store.deleteRange({ start: 'p/k', end: 'q' }),
+          store.setMany([
+            ['p/k', '10'],
+            ['p/l', ''],
+          ]),
+          store.increment('p/k', 1, { idempotencyKey: `${n}` }),
+          store.increment('p/k'),
+        ]),
+      )
+      expect(await Promise.all(rounds)).toMatchObject(
+        [1, 2, 2].map((deleted) => [{}, { deleted }, { deleted: 0 }, {}, 11n, 12n]),
+      )
+      expect(requests).toHaveLength(requestCount)
+    }),
+  )
+
+  it.each(Object.entries(writesOfKey))('a busy key takes ten writes in each round trip: %s', (_, write) =>
+    withClient(async (fixture) => {
+      fixture.faults.push(...times(40, () => slow(200)))
+      const written = await Promise.all(times(40, (n) => delay(20 * n).then(() => write(fixture, `${n}`))))
+      const revisions = written.map(({ revision }) => revision)
+      expect(revisions).toEqual(revisions.toSorted((a, b) => a - b))
+      expect(fixture.requests.length).toBeLessThan(7)
+    }),
+  )
+
+  it.each(['plain', 'unfit//for#a?url'])(
+    'an idempotency key names the same write alone and in a batch: %s',
+    (key) =>
+      withClient(async ({ store, requests }) => {
+        const add = (idempotencyKey: string) => store.increment(key, 1, { idempotencyKey })
+        expect([await add('a'), await Promise.all([add('a'), add('"b')]), await add('"b')]).toEqual([
+          1n,
+          [1n, 2n],
+          2n,
+        ])
+        expect(requests).toHaveLength(3)
+      }),
+  )
+
+  it('a batch ends at 4,000 operations or 4 MiB, and passes over aborted writes', () =>
+    withClient(async ({ store, requests }) => {
+      await Promise.all(times(5, () => store.deleteMany(times(1000, String))))
+      await Promise.all(times(4, () => store.set('k', new Uint8Array(2 ** 20))))
+      const aborter = new AbortController()
+      const sums = Promise.allSettled(
+        times(9, (n) => store.increment('n', 1, n % 2 === 1 ? { signal: aborter.signal } : {})),
+      )
+      aborter.abort()
+      expect((await sums).at(-1)).toMatchObject({ value: 5n })
+      expect(requests.map((url) => url.split('/').at(-1))).toEqual([
+        'batch',
+        'transactions',
+        'batch',
+        'k',
+        'batch',
+      ])
+    }))
+
+  it('a range delete shares no request with unrelated small writes, even behind one of them', () =>
+    withClient(async ({ store, requests }) => {
+      await Promise.all([
+        store.set('p/k', ''),
+        store.set('other', ''),
+        store.deleteRange({ prefix: 'p' }),
+        store.deleteRange({ prefix: 'q' }),
+      ])
+      expect(requests.map((url) => url.split('/').at(-1))).toEqual([
+        'batch',
+        'keys?prefix=q',
+        'keys?prefix=p',
+      ])
+    }))
+
+  it('a slow write does not hold up more later writes than its session has numbers', () =>
+    withClient(async ({ store, faults }) => {
+      faults.push(slow(2000))
+      const deleted = store.deleteRange({ prefix: 'p' }).then(() => 'delete')
+      const sets = Promise.all(times(1200, (n) => store.set(`${n}`, ''))).then(() => 'sets')
+      expect(await Promise.race([deleted, sets])).toBe('sets')
+      await deleted
+    }))
+
+  it('a write that times out in the queue does not open a circuit breaker', () =>
+    withClient(async ({ store }) => {
+      const breaker = new CircuitBreaker(() => new Promise(() => {}))
+      void store.typed(z.string().refine(() => new Promise(() => {}))).set('k', '')
+      await expect(breaker.run(() => store.set('k', ''))).rejects.toMatchObject({ code: 'deadline-exceeded' })
+      expect(await breaker.run(() => store.exists('first'))).toBe(true)
+    }))
+})
+
 describe('a write that waits for an earlier write (rule 18)', () => {
   it('aborting a queued write does not let the next write overtake the write in flight', () =>
     withClient(async ({ store, faults, requests }) => {
       faults.push(slow(1000))
       const first = store.set('k', large)
+      await delay(1)
       const aborted = store.set('k', 'never', { signal: AbortSignal.timeout(100) })
       const last = store.set('k', 'last')
       await expect(aborted).rejects.toMatchObject({ name: 'TimeoutError' })
@@ -260,7 +371,8 @@ describe('a write that waits for an earlier write (rule 18)', () => {
   it('a write that has waited almost until its deadline for an earlier write fails without being sent', () =>
     withClient(async ({ cluster, store }) => {
       cluster.pause('n1')
-      const first = store.set('k', large).catch((error: unknown) => error)
+      // The value fills a batch, so the next write cannot join a retry.
+      const first = store.set('k', new Uint8Array(4 * 2 ** 20)).catch((error: unknown) => error)
       await delay(18)
       await expect(store.set('k', 'v')).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'none' })
       expect(await first).toMatchObject({ code: 'outcome-unknown' })
@@ -275,9 +387,10 @@ describe('a write that waits for an earlier write (rule 18)', () => {
         store.set('k', large),
         // In the order of UTF-16, the key `r\u{10000}` below would be inside this range.
         store.deleteRange({ start: 'r', end: 'r\uffff' }),
-        store.incrementDetailed('n'),
+        store.incrementDetailed('slow'),
         ...times(2000, () => store.set('k', 'waits')),
       ]
+      await delay(1)
       void Promise.race(ahead).then(() => {
         isAnswered = true
       })
@@ -295,7 +408,7 @@ describe('a write that waits for an earlier write (rule 18)', () => {
 })
 
 describe('transactions that compete for a key (rule 18)', () => {
-  it('a client sends compare-and-swap transactions on one key in parallel, but a plain write of that key waits for them', () =>
+  it('of two compare-and-swap transactions on one key the earlier call wins, and a plain write waits for it', () =>
     withClient(async ({ client, store, faults }) => {
       const swap = (revision: number, value: string) =>
         client
@@ -306,13 +419,13 @@ describe('transactions that compete for a key (rule 18)', () => {
       const { revision } = await store.set('k', '0')
       faults.push(slow(300))
       const rivals = await Promise.all([swap(revision, '10'), swap(revision, '20')])
-      expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
+      expect(rivals).toMatchObject([{ succeeded: true }, { succeeded: false }])
       faults.push(slow(300))
-      const [, sum] = await Promise.all([swap(rivals[1].revision, '30'), store.increment('k')])
+      const [, sum] = await Promise.all([swap(rivals[0].revision, '30'), store.increment('k')])
       expect(sum).toBe(31n)
     }))
 
-  it('a client sends two transactions in parallel if both create the same key only if it is absent', () =>
+  it('of two transactions that create the same absent key, the earlier call wins', () =>
     withClient(async ({ client, store, faults }) => {
       const create = (value: string) =>
         client
@@ -323,7 +436,7 @@ describe('transactions that compete for a key (rule 18)', () => {
       await store.set('other', 'opens the session')
       faults.push(slow(300))
       const rivals = await Promise.all([create('10'), create('20')])
-      expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
+      expect(rivals).toMatchObject([{ succeeded: true }, { succeeded: false }])
     }))
 
   it('a conditional delete and a conditional create of the same key apply in the order in which they were called', () =>
@@ -349,14 +462,14 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(await store.getText('k')).toBeUndefined()
     }))
 
-  it("a transact() call waits for the client's earlier set of the key, but not for another transact() call", () =>
+  it("a transact() call waits for the client's earlier set of the key, and for the commit of an earlier transact() call", () =>
     withClient(async ({ client, store, faults }) => {
       const write = (value: string) => client.transact((tx) => tx.set(store, 'k', value))
       faults.push(slow(300))
       await Promise.all([store.set('k', 'earlier'), write('later')])
       expect(await store.getText('k')).toBe('later')
       faults.push(slow(300))
-      expect(await Promise.race(['slow', 'fast'].map((value) => write(value).then(() => value)))).toBe('fast')
+      expect(await Promise.race(['slow', 'fast'].map((value) => write(value).then(() => value)))).toBe('slow')
     }))
 })
 
@@ -374,8 +487,8 @@ describe('under random faults (rule 18)', () => {
     const bug = mutantOf(
       'gives up its place at a retry',
       'sdk/transport/requester.ts',
-      "    call.currentAttemptOrWait = 'waiting'\n",
-      "    call.currentAttemptOrWait = 'waiting'\n    if (call.failuresByEndpoint !== undefined) call.writeOrderPlace?.leave()\n",
+      '    call.beginBackoff()\n',
+      '    call.beginBackoff()\n    if (call.hasFailedAttempt) call.place?.leave()\n',
     )
     const read = (file: string) => readFileSync(new URL(`../../src/${file}`, import.meta.url), 'utf8')
     const orderJob: OrderJob = { seeds: 20, edited: edited(bug, read) }

@@ -35,7 +35,6 @@ import {
   runInWriteOrder,
   type WriteOrderOptions,
   writeOrderOption,
-  writeTargetOf,
 } from '../model/write-order.ts'
 
 export type MultiKeyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
@@ -137,9 +136,7 @@ function reserveOrderPlaces(
   options: WriteOrderOptions,
 ): PlaceInWriteOrder[] {
   const order = options[writeOrderOption] ?? backend.client.writeOrder
-  return groups.map((group) =>
-    order.enter(group.filter(isWrite).map((operation) => writeTargetOf(operation, { isUnbatchable: true }))),
-  )
+  return groups.map((group) => order.enter(group.filter(isWrite)))
 }
 
 /**
@@ -182,7 +179,7 @@ export async function deleteRange(
   }
   if (isAtomic({ atomic, idempotencyKey }))
     return backend.deleteRange(store, bounds, { signal, idempotencyKey })
-  const writeOrderPlace = backend.client.writeOrder.enter([{ type: 'range', store, bounds }])
+  const writeOrderPlace = backend.client.writeOrder.enter([{ store, bounds }])
   return runInWriteOrder(writeOrderPlace, { signal }, (orderedOptions) =>
     deleteRangeNonAtomic(backend, { store, ...bounds }, orderedOptions),
   )

@@ -48,12 +48,8 @@ import type {
   WriteOptions,
 } from '../model/types.ts'
 import type { UndoBackend } from '../model/undo-types.ts'
-import {
-  type WriteOrderOptions,
-  writeOrderOption,
-  writeTargetOf,
-  writeTargetsOf,
-} from '../model/write-order.ts'
+import { workOfOperation, workOfRangeDelete, workOfTransaction } from '../model/work.ts'
+import { type WriteOrderOptions, writeOrderOption, writeTargetsOf } from '../model/write-order.ts'
 import { isProgrammingError } from '../support/failures.ts'
 import { linesOf } from '../transport/byte-lines.ts'
 import { pack } from '../transport/codec.ts'
@@ -107,7 +103,8 @@ export class RestBackend implements Backend {
         signal,
         hedgeMs,
         idempotencyKey,
-        writeTargets: [writeTargetOf(operation, { isUnbatchable: idempotencyKey !== undefined })],
+        writeTargets: [operation],
+        work: workOfOperation(operation),
         writeOrder: options[writeOrderOption],
       })
       .then((response) => parseResponse(response, true, (result) => readSingleResult(operation, result)))
@@ -129,7 +126,9 @@ export class RestBackend implements Backend {
       effect: 'once',
       signal: options.signal,
       idempotencyKey: idempotencyKeyOf(options),
-      writeTargets: [{ type: 'range', store, bounds }],
+      writeTargets: [{ store, bounds }],
+      work: workOfRangeDelete(bounds),
+      batchItem: { op: 'deleteRange', store, prefix, start, end, all: allParameter && true },
       writeOrder: options[writeOrderOption],
     })
     return this.#trackWriteInWatches(
@@ -145,19 +144,24 @@ export class RestBackend implements Backend {
     const { conditions, onSuccess, onFailure } = transaction
     const writeTargets = writeTargetsOf(transaction)
     const hasWrites = writeTargets.length > 0
+    // The object is built from pairs, because an object literal with a field `then` could be taken for a
+    // promise.
+    const body = pack(
+      Object.fromEntries([
+        ['if', conditions],
+        ['then', onSuccess],
+        ['else', onFailure],
+      ]),
+    )
     const pendingResponse = this.#requester.send({
       method: 'POST',
       path: `/v1/transactions${hasWrites ? '' : queryString(consistencyParametersOf({ maxStale }))}`,
       headers: { 'Content-Type': msgpackType, Accept: msgpackType },
-      // The object is built from pairs, because an object literal with a field `then` could be taken for a
-      // promise.
-      body: pack(
-        Object.fromEntries([
-          ['if', conditions],
-          ['then', onSuccess],
-          ['else', onFailure],
-        ]),
-      ),
+      body,
+      ...(hasWrites && {
+        work: workOfTransaction(transaction),
+        batchItem: { op: 'transaction', packedFields: body },
+      }),
       effect: hasWrites ? 'once' : 'none',
       idempotencyKey: idempotencyKeyOf(options),
       signal,
@@ -345,6 +349,7 @@ export class RestBackend implements Backend {
         operation,
         buildUnbatchedRequest: buildSingleRequest,
         batchQueryString: query,
+        work: workOfOperation(operation),
         effect: 'none',
         signal: options.signal,
       })

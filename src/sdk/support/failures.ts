@@ -21,6 +21,9 @@ export function isTransient(error: unknown): boolean {
 /** For each error that a node has sent, the revision that the node had reached when it sent the error. */
 export const nodeRevisionByError = new WeakMap<TrivetError, number>()
 
+/** The errors of writes that timed out in the client's own queue. They say nothing about the cluster. */
+export const queueTimeoutErrors = new WeakSet<TrivetError>()
+
 /**
  * Tells a programming error from a network failure, which `fetch` both reports as a `TypeError`. The pattern
  * matches the messages that JavaScript engines and web APIs use for programming errors. Network failures

@@ -15,7 +15,6 @@ import {
 } from '../model/operations.ts'
 import type { EntryWithoutReaders } from '../model/results.ts'
 import type { CallOptions, Entry } from '../model/types.ts'
-import { withContenderWriteOrder } from '../model/write-order.ts'
 import { abortable } from '../support/sleep.ts'
 import { requireSameCluster } from './same-cluster.ts'
 
@@ -218,9 +217,7 @@ export class TransactionAttempt {
         onSuccess,
         onFailure: [],
       },
-      withContenderWriteOrder(this.#backend.client.writeOrder, {
-        signal: isReadOnly ? this.#signal : options.signal,
-      }),
+      { signal: isReadOnly ? this.#signal : options.signal },
     )
     return succeeded ? revision : undefined
   }

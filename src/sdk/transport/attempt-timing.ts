@@ -89,7 +89,7 @@ export function refusalDeadline(
  */
 function allotAttemptTime(
   timing: AttemptTimingInputs,
-  { request, deadline, overdueAttempts }: Call,
+  { request, deadline, overdueAttemptCount }: Call,
   endpoint: string,
   startedAt: number,
 ): Pick<AttemptPlan, 'headersTimeoutMs' | 'overdueAfterMs'> {
@@ -108,7 +108,7 @@ function allotAttemptTime(
   const allottedMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, endpointLimitMs)))
   // If the client has only one endpoint, the first attempt gets all the remaining time. The endpoint may be a
   // single slow node, and then there is no other node to ask.
-  const headersTimeoutMs = isOnlyEndpoint && !overdueAttempts?.size ? remainingMs : allottedMs
+  const headersTimeoutMs = isOnlyEndpoint && overdueAttemptCount === 0 ? remainingMs : allottedMs
   const overdueAfterMs =
     isOnlyEndpoint || hedgeMs !== undefined ? Math.min(allottedMs, hedgeMs ?? remainingMs) : undefined
   return { headersTimeoutMs, overdueAfterMs }
@@ -133,6 +133,6 @@ function maxAttemptMs(
  * Whether a refusal from the node would prove that this write had no effect. The client then makes sure that
  * the refusal can arrive in time. A refusal proves nothing if an earlier attempt may have taken effect.
  */
-export function needsRefusalInTime({ request, unknownOutcomeError }: Call): boolean {
-  return request.effect !== 'none' && unknownOutcomeError === undefined
+export function needsRefusalInTime({ request, isOutcomeUnknown }: Call): boolean {
+  return request.effect !== 'none' && !isOutcomeUnknown
 }

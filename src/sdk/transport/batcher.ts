@@ -1,31 +1,26 @@
 // Combines a client's concurrent operations into batch requests. Operations that are called together are sent
-// together. Operations that are called while a request is in flight wait for the next request. A write is
-// sent only after the earlier writes of its key have ended, or behind them in the same request
-// (`write-order.ts`).
+// together. Operations that are called while a request is in flight wait for the next request. The batcher gets
+// only writes whose earlier writes have ended, and each request takes along the writes that are queued behind
+// them (`batch.ts`).
 
-import { msgpackType, operationLimits } from '../../protocol/rest.ts'
-import type { PlaceInWriteOrder } from '../model/write-order.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import { maxBatchWork, type Work } from '../model/work.ts'
 import {
-  type Attempt,
-  attemptOfPreviousWrite,
-  type Call,
-  hasEarlierWrite,
-  type OperationRequest,
-} from './call.ts'
-import { packBatch } from './codec.ts'
+  Batch,
+  type BatchedAttempt,
+  needsOrderedBatch,
+  type StartFollower,
+  unbatchedRequestOf,
+} from './batch.ts'
+import type { Attempt } from './call.ts'
 import type { Credential } from './credentials.ts'
-import { mayProxyRefuseKey } from './paths.ts'
-import { unpackBatch } from './responses.ts'
-import type { HttpResponse, RequestEffect } from './retry-rules.ts'
+import { type HttpResponse, type RequestEffect, readNodeError } from './retry-rules.ts'
 import { type HttpRequest, type SendOptions, SharedRequest } from './shared-request.ts'
 
-/**
- * An operation with more bytes than this is sent in its own request. A batch would save little for such an
- * operation, and would need a copy of its value.
- */
-const maxBatchedOperationBytes = 64 * 1024
+/** After an older node has refused a batch, the client sends only older kinds of batches for this long. */
+const olderNodeMemoryMs = 10_000
 
-/** The most bytes in one batch request. This is far below the server's limit for a request body. */
+/** The most bytes of unrelated operations in one request. */
 const maxBatchBytes = 1024 * 1024
 
 /**
@@ -42,8 +37,7 @@ const maxRequestsInFlight = 2
 
 /**
  * The longest time that operations wait in the queue while earlier batch requests are in flight. After that
- * they are sent anyway, because one of those requests may hang. A write still waits for the earlier writes of
- * its own key.
+ * they are sent anyway, because one of those requests may hang.
  */
 const maxQueueWaitMs = 20
 
@@ -53,21 +47,20 @@ export type SendRequest = (
   options: SendOptions,
 ) => Promise<HttpResponse>
 
-type PendingOperation = Attempt & { readonly call: { readonly request: OperationRequest } }
-
 /**
- * Operations that can share a request. They have the same endpoint and secret, and are either all reads or
+ * Operations that can share a request. They have the same endpoint, secret and type of work, and are either all reads or
  * all writes of one session.
  */
 type BatchQueue = {
   readonly endpoint: string
   readonly credential: Credential
   readonly effect: RequestEffect
+  readonly workType: Work['type']
   readonly sessionId: string | undefined
   readonly batchQueryString: string | undefined
   /** The number of this queue's requests that have no response yet. */
   inFlightRequestCount: number
-  readonly waitingOperations: PendingOperation[]
+  readonly waitingOperations: BatchedAttempt[]
   waitingBytes: number
   /** True while a microtask is scheduled to send the waiting operations. */
   isSendScheduled: boolean
@@ -77,10 +70,13 @@ type BatchQueue = {
 /** Sends operations. A single operation uses its own REST route, and several use `POST /v1/batch`. */
 export class Batcher {
   readonly #sendRequest: SendRequest
+  readonly #startFollower: StartFollower
+  #olderNodeUntil = 0
   readonly #queues = new Set<BatchQueue>()
   #lastQueue: BatchQueue | undefined
 
-  constructor(sendRequest: SendRequest) {
+  constructor(sendRequest: SendRequest, startFollower: StartFollower) {
+    this.#startFollower = startFollower
     this.#sendRequest = sendRequest
   }
 
@@ -89,19 +85,26 @@ export class Batcher {
    */
   send(attempt: Attempt): void {
     const { request } = attempt.call
-    if (request.operation === undefined) {
+    if (request.operation === undefined && request.batchItem === undefined)
       void this.#sendAlone(attempt, request)
+    else this.#enqueue(attempt as BatchedAttempt)
+  }
+
+  get #isNodeOlder(): boolean {
+    return this.#olderNodeUntil > 0 && performance.now() < this.#olderNodeUntil
+  }
+
+  #enqueue(attempt: BatchedAttempt): void {
+    const { work, batchQueryString } = attempt.call.request
+    const hasOwnQuery = batchQueryString !== undefined && !batchQueryString.startsWith('?maxStale=')
+    if (hasOwnQuery || work.type === 'large' || (this.#isNodeOlder && needsOrderedBatch(attempt.call))) {
+      // The request leaves in a microtask, so that it includes this tick's later writes of its keys.
+      void Promise.resolve().then(() => this.#sendInOneRequest([attempt]))
       return
     }
-    const pendingOperation = attempt as PendingOperation
-    if (!canShareRequest(attempt.call)) {
-      void this.#sendInOneRequest([pendingOperation])
-      return
-    }
-    const queue = this.#queueOf(pendingOperation)
-    queue.waitingOperations.push(pendingOperation)
-    queue.waitingBytes += estimateOperationBytes(request)
-    pendingOperation.batchMembers = 'queued'
+    const queue = this.#queueOf(attempt)
+    queue.waitingOperations.push(attempt)
+    queue.waitingBytes += work.bytes
     if (!queue.isSendScheduled) this.#scheduleSend(queue)
   }
 
@@ -109,7 +112,7 @@ export class Batcher {
     if (maySendRequest(queue)) {
       // The batch leaves in a microtask, so that it includes all operations that are called in this tick.
       queue.isSendScheduled = true
-      queueMicrotask(() => this.#sendWaitingOperations(queue, false))
+      void Promise.resolve().then(() => this.#sendWaitingOperations(queue, false))
     } else if (hasFullBatch(queue)) {
       this.#sendWaitingOperations(queue, true)
     } else {
@@ -117,15 +120,15 @@ export class Batcher {
     }
   }
 
-  #queueOf(pendingOperation: PendingOperation): BatchQueue {
-    if (this.#lastQueue === undefined || !belongsToQueue(this.#lastQueue, pendingOperation))
-      this.#lastQueue = this.#findQueue(pendingOperation)
+  #queueOf(attempt: BatchedAttempt): BatchQueue {
+    if (this.#lastQueue === undefined || !belongsToQueue(this.#lastQueue, attempt))
+      this.#lastQueue = this.#findQueue(attempt)
     return this.#lastQueue
   }
 
-  #findQueue(pendingOperation: PendingOperation): BatchQueue {
-    for (const queue of this.#queues) if (belongsToQueue(queue, pendingOperation)) return queue
-    const queue = newQueue(pendingOperation)
+  #findQueue(attempt: BatchedAttempt): BatchQueue {
+    for (const queue of this.#queues) if (belongsToQueue(queue, attempt)) return queue
+    const queue = newQueue(attempt)
     this.#queues.add(queue)
     return queue
   }
@@ -148,7 +151,7 @@ export class Batcher {
     else if (queue.inFlightRequestCount === 0) this.#removeQueue(queue)
   }
 
-  #sendBatch(queue: BatchQueue, attempts: readonly PendingOperation[]): void {
+  #sendBatch(queue: BatchQueue, attempts: readonly BatchedAttempt[]): void {
     queue.inFlightRequestCount += 1
     void this.#sendInOneRequest(attempts).then(() => {
       queue.inFlightRequestCount -= 1
@@ -161,34 +164,39 @@ export class Batcher {
     if (this.#lastQueue === queue) this.#lastQueue = undefined
   }
 
-  /** Sends the attempts in one request, and ends each of them. Never rejects. */
-  async #sendInOneRequest(attempts: readonly PendingOperation[]): Promise<void> {
-    const sendableAttempts = selectSendable(attempts)
-    const [firstAttempt] = sendableAttempts
-    if (firstAttempt === undefined) return
+  /**
+   * Sends the attempts in one request, with the writes that are queued behind them, and ends each attempt. Never
+   * rejects.
+   */
+  async #sendInOneRequest(
+    attempts: readonly BatchedAttempt[],
+    maxCalls: number = operationLimits.operations,
+  ): Promise<void> {
+    const heads = attempts.filter(({ hasEnded }) => !hasEnded)
+    const [first] = heads
+    if (first === undefined) return
+    const batch = new Batch(heads)
     try {
-      const { request } = firstAttempt.call
-      const singleRequest =
-        sendableAttempts.length === 1 ? request.buildUnbatchedRequest(request.operation) : undefined
-      if (singleRequest !== undefined && !mayProxyRefuseKey(request.operation.key))
-        return await this.#sendAlone(firstAttempt, singleRequest)
+      batch.addFollowers(this.#startFollower, { maxCalls, isNodeOlder: this.#isNodeOlder })
+      const { request } = first.call
+      const isAlone = batch.attempts.length === 1
+      const ownRequest = isAlone ? unbatchedRequestOf(request) : undefined
+      if (ownRequest !== undefined) return await this.#sendAlone(first, ownRequest)
       const response = await this.#sendRequest(
-        firstAttempt.endpoint,
-        buildBatchRequest(sendableAttempts),
-        new SharedRequest(sendableAttempts, firstAttempt.credential),
+        first.endpoint,
+        batch.buildRequest(),
+        new SharedRequest(batch.attempts, first.credential),
       )
+      if (!isAlone && isBatchRefusal(response.status)) return await this.#sendInParts(heads, batch, response)
       // A single operation was sent as a batch, because a proxy might refuse its key in a URL. If the node
       // refuses that batch as too large, the operation is sent on its own route, whose size limit may be
       // higher.
-      if (singleRequest !== undefined && response.status === 413)
-        return await this.#sendAlone(firstAttempt, singleRequest)
-      if (sendableAttempts.length > 1 && isBatchRefusal(response.status))
-        return await this.#sendInHalves(sendableAttempts)
-      const responses: HttpResponse[] = []
-      unpackBatch(response, sendableAttempts.length, (memberResponse) => responses.push(memberResponse))
-      deliverResponses(sendableAttempts, responses)
+      const fallback =
+        response.status === 413 && request.operation && request.buildUnbatchedRequest(request.operation)
+      if (fallback) await this.#sendAlone(first, fallback)
+      else batch.deliver(response)
     } catch (cause) {
-      for (const attempt of sendableAttempts) attempt.endWithFailure(cause)
+      for (const attempt of batch.attempts) attempt.endWithFailure(cause)
     }
   }
 
@@ -212,106 +220,45 @@ export class Batcher {
 
   /**
    * Sends each half of a refused batch separately, until every error belongs to a single operation. The
-   * server refuses a whole batch if one operation is invalid, or if the batch is too large.
+   * server refuses a whole batch if one operation is invalid, or if the batch is too large. A node up to 0.5.0
+   * also refuses the field `ordered`, and then gets the calls that need this field one by one.
    */
-  async #sendInHalves(attempts: readonly PendingOperation[]): Promise<void> {
-    const middleIndex = Math.ceil(attempts.length / 2)
+  async #sendInParts(heads: readonly BatchedAttempt[], batch: Batch, refusal: HttpResponse): Promise<void> {
+    for (const follower of batch.followers) follower.endAsDeferred()
+    if (readNodeError(refusal)?.field === 'ordered') {
+      this.#olderNodeUntil = performance.now() + olderNodeMemoryMs
+      for (const head of heads) this.#enqueue(head)
+      return
+    }
+    const middleIndex = Math.ceil(heads.length / 2)
+    const maxCalls = Math.ceil(batch.attempts.length / 2)
     await Promise.all([
-      this.#sendInOneRequest(attempts.slice(0, middleIndex)),
-      this.#sendInOneRequest(attempts.slice(middleIndex)),
+      this.#sendInOneRequest(heads.slice(0, middleIndex), maxCalls),
+      this.#sendInOneRequest(heads.slice(middleIndex), maxCalls),
     ])
   }
 }
 
-/**
- * Whether the call may be sent in a batch with other calls. For a write, call it only after the write has got
- * its `writeId`.
- */
-export function canShareRequest({ request, writeId }: Call): boolean {
-  if (request.operation === undefined || estimateOperationBytes(request) > maxBatchedOperationBytes)
-    return false
-  // Only writes with a session's sequence number can be batched. An idempotency key is sent as an HTTP
-  // header, so it would apply to the whole batch.
-  if (request.effect === 'once' && writeId?.sequenceNumber === undefined) return false
-  return request.batchQueryString === undefined || request.batchQueryString.startsWith('?maxStale=')
-}
-
-/**
- * Selects the attempts that may be sent now in one batch. A write is left out if an earlier write of its key
- * is unfinished and not in this batch, because it could overtake that write. Its call then waits for the
- * earlier write.
- */
-function selectSendable(attempts: readonly PendingOperation[]): readonly PendingOperation[] {
-  const batch: PendingOperation[] = []
-  for (const attempt of attempts) {
-    if (attempt.hasEnded) continue
-    if (hasEarlierWrite(attempt.call) && attemptOfPreviousWrite(attempt.call)?.batchMembers !== batch) {
-      attempt.endAsDeferred()
-      continue
-    }
-    attempt.batchMembers = batch
-    batch.push(attempt)
-  }
-  return batch
-}
-
-/** Gives each attempt its part of the batch's response. */
-function deliverResponses(attempts: readonly PendingOperation[], responses: readonly HttpResponse[]): void {
-  const overtakenWrites = responses.some(isRetryableRefusal)
-    ? findOvertakenWrites(attempts, responses)
-    : undefined
-  for (const [index, response] of responses.entries()) {
-    const attempt = attempts[index]
-    attempt?.endWithResponse(
-      response,
-      overtakenWrites?.has(attempt.call.writeOrderPlace) === true && isRetryableRefusal(response),
-    )
-  }
-}
-
-/**
- * Finds the writes of a batch that a later write of the same key may have overtaken. Nodes up to 0.4.0
- * continue a batch after refusing one write, so the later write may have succeeded. The refused write must
- * then not be retried, because it would be applied after the later write.
- */
-function findOvertakenWrites(
-  attempts: readonly PendingOperation[],
-  responses: readonly HttpResponse[],
-): ReadonlySet<PlaceInWriteOrder | undefined> {
-  const overtakenWrites = new Set<PlaceInWriteOrder | undefined>()
-  for (const [index, response] of [...responses.entries()].reverse()) {
-    const writeOrderPlace = attempts[index]?.call.writeOrderPlace
-    if (
-      writeOrderPlace?.previousBatchableWrite !== undefined &&
-      (overtakenWrites.has(writeOrderPlace) || !isRetryableRefusal(response))
-    )
-      overtakenWrites.add(writeOrderPlace.previousBatchableWrite)
-  }
-  return overtakenWrites
-}
-
-function isRetryableRefusal({ status }: HttpResponse): boolean {
-  return status === 429 || status === 503 || status === 507
-}
-
 function belongsToQueue(
   queue: BatchQueue,
-  { endpoint, credential, call: { request, writeId } }: PendingOperation,
+  { endpoint, credential, call: { request, writeId } }: BatchedAttempt,
 ): boolean {
   return (
     queue.credential === credential &&
     queue.sessionId === writeId?.sequenceNumber?.sessionId &&
     queue.endpoint === endpoint &&
     queue.effect === request.effect &&
+    queue.workType === request.work.type &&
     queue.batchQueryString === request.batchQueryString
   )
 }
 
-function newQueue({ endpoint, credential, call: { request, writeId } }: PendingOperation): BatchQueue {
+function newQueue({ endpoint, credential, call: { request, writeId } }: BatchedAttempt): BatchQueue {
   return {
     endpoint,
     credential,
     effect: request.effect,
+    workType: request.work.type,
     sessionId: writeId?.sequenceNumber?.sessionId,
     batchQueryString: request.batchQueryString,
     inFlightRequestCount: 0,
@@ -330,26 +277,23 @@ function maySendRequest(queue: BatchQueue): boolean {
 }
 
 /** Removes the operations for one request from the front of the queue. */
-function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly PendingOperation[] {
+function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly BatchedAttempt[] {
   const plannedBatchSize = mustSendNow ? operationLimits.operations : plannedBatchSizeOf(queue)
-  let operationCount = 0
-  let batchBytes = 0
+  let [callCount, operations, bytes] = [0, 0, 0]
   for (const { call } of queue.waitingOperations) {
-    const operationBytes = estimateOperationBytes(call.request)
-    // A write that follows an unfinished write of its key is added even beyond the planned batch size. In the
-    // same batch the node keeps their order. In a second request the write would have to wait for this
-    // batch's response.
-    const maxOperations = hasEarlierWrite(call) ? operationLimits.operations : plannedBatchSize
+    const { work } = call.request
+    operations += work.operations
     if (
-      operationCount >= maxOperations ||
-      (operationCount > 0 && batchBytes + operationBytes > maxBatchBytes)
+      callCount >= plannedBatchSize ||
+      operations > maxBatchWork.operations ||
+      bytes + work.bytes > maxBatchBytes
     )
       break
-    operationCount += 1
-    batchBytes += operationBytes
+    callCount += 1
+    bytes += work.bytes
   }
-  queue.waitingBytes -= batchBytes
-  return queue.waitingOperations.splice(0, operationCount)
+  queue.waitingBytes -= bytes
+  return queue.waitingOperations.splice(0, callCount)
 }
 
 /**
@@ -372,22 +316,6 @@ function hasFullBatch({ waitingOperations, waitingBytes }: BatchQueue): boolean 
   return waitingOperations.length >= operationLimits.operations || waitingBytes >= maxBatchBytes
 }
 
-function buildBatchRequest(attempts: readonly PendingOperation[]): HttpRequest {
-  const operations = attempts.map(({ call }) => call.request.operation)
-  const sequenceNumbers = attempts.map(({ call }) => call.writeId?.sequenceNumber?.seq)
-  const estimatedBytes = attempts.reduce((sum, { call }) => sum + estimateOperationBytes(call.request), 0)
-  const writeId = attempts[0]?.call.writeId
-  const query = attempts[0]?.call.request.batchQueryString ?? ''
-  const writeIdHeader =
-    writeId === undefined ? {} : headerObject(writeId.sequenceNumber?.batchHeader() ?? writeId.header())
-  return {
-    method: 'POST',
-    path: `/v1/batch${query}`,
-    headers: { 'Content-Type': msgpackType, Accept: msgpackType, ...writeIdHeader },
-    body: packBatch(operations, sequenceNumbers, estimatedBytes),
-  }
-}
-
 function headerObject([name, value]: readonly [name: string, value: string]): Readonly<
   Record<string, string>
 > {
@@ -400,9 +328,4 @@ function headerObject([name, value]: readonly [name: string, value: string]): Re
  */
 function isBatchRefusal(status: number): boolean {
   return [400, 403, 404, 413, 415, 422].includes(status)
-}
-
-function estimateOperationBytes({ operation }: OperationRequest): number {
-  const valueBytes = operation.op === 'set' ? operation.value.length : 0
-  return 100 + operation.key.length * 3 + valueBytes
 }

@@ -2,22 +2,32 @@
 // callbacks instead of promises, and share one timer. In a batch, a promise and a timer for each attempt
 // would cost more CPU time than anything else.
 
-import type { TrivetError } from '../../protocol/errors.ts'
+import { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../model/operations.ts'
-import type { PlaceInWriteOrder, WriteOrdering, WriteOrderWait, WriteTarget } from '../model/write-order.ts'
+import type { Work } from '../model/work.ts'
+import {
+  type PlaceInWriteOrder,
+  type WriteOrdering,
+  WriteOrderWait,
+  type WriteTarget,
+} from '../model/write-order.ts'
 import type { TimeoutHandler, Timeouts } from '../support/timeouts.ts'
+import { Backoff } from './backoff.ts'
 import type { CallSpan } from './call-span.ts'
-import type { Credential } from './credentials.ts'
+import type { BatchItem } from './codec.ts'
+import type { Credential, Credentials } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
-import type { HttpResponse, RequestEffect } from './retry-rules.ts'
-import type { WriteId } from './session.ts'
+import { hasMaxStale } from './read-session.ts'
+import { type HttpResponse, type RequestEffect, unknownOutcomeError } from './retry-rules.ts'
+import { keyedWriteId, type WriteId } from './session.ts'
 import type { HttpRequest, SharedRequest } from './shared-request.ts'
+import type { WriteWindow } from './write-window.ts'
 
 /** How many attempts of a call may be in flight at a time. */
 export const maxOpenAttempts = 4
 
 /** A request, with the rules for retrying it. */
-export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | OperationRequest) & {
+export type ApiRequest = (RouteRequest | OperationRequest) & {
   readonly effect: RequestEffect
   readonly signal?: AbortSignal | undefined
   /** The id by which the server recognizes a retry of this write. By default the client generates an id. */
@@ -36,9 +46,23 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
   readonly writeOrder?: WriteOrdering | undefined
 }
 
-/** An operation, which may share a request with others. */
-export type OperationRequest = {
+/** A request to any route. A transaction or a range delete also has `batchItem` and `work`. */
+type RouteRequest = HttpRequest & {
+  readonly operation?: never
+  readonly batchQueryString?: never
+  /** The same request as an item of a batch. */
+  readonly batchItem?: BatchItem
+  readonly work?: Work
+}
+
+/** A request that may share a batch with others. */
+export type BatchableRequest =
+  OperationRequest | (RouteRequest & { readonly batchItem: BatchItem; readonly work: Work })
+
+/** An operation on one key. */
+type OperationRequest = {
   readonly operation: SingleOperation
+  readonly work: Work
   /**
    * Builds the request that sends the operation alone. Returns undefined if the key does not fit into a URL.
    * The operation is then sent in a batch of one.
@@ -51,79 +75,306 @@ export type OperationRequest = {
   readonly batchQueryString?: string | undefined
 }
 
+/**
+ * What a call is doing. Overdue attempts may be in flight in any state before `ended`.
+ * - `getting-secret`: it has not begun, and may wait for the token function.
+ * - `queued`: it waits behind the client's earlier writes.
+ * - `backing-off`: it waits for a write id, or until it may ask an endpoint again.
+ * - `attempting`: its newest attempt is not overdue yet.
+ * - `awaiting-overdue`: it begins no attempt until an overdue attempt ends.
+ */
+type CallState =
+  | { readonly type: 'getting-secret' | 'backing-off' | 'awaiting-overdue' | 'ended' }
+  | { readonly type: 'queued'; readonly wait: WriteOrderWait }
+  | { readonly type: 'attempting'; readonly attempt: Attempt }
+
+type CallSetup = Pick<Call, 'request' | 'span' | 'deadline' | 'credential' | 'context'> & {
+  readonly resolve: (response: HttpResponse) => void
+  readonly reject: (error: unknown) => void
+}
+
 /** One call, which may take several attempts. All times are values of `performance.now()`. */
-export type Call = {
+export class Call {
   readonly request: ApiRequest
   readonly requestKind: RequestKind
   /** Undefined if the application has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
+  readonly context: CallContext
   /** The call's place in the client's order of writes. Undefined if the request has no `writeTargets`. */
-  readonly writeOrderPlace: PlaceInWriteOrder | undefined
-  readonly resolve: (response: HttpResponse) => void
-  readonly reject: (error: unknown) => void
-  credential: Credential
-  /**
-   * Asks the token function for a new secret, after a node has refused the current one. A call may do that
-   * only once. Undefined afterwards, and if the client has no token function.
-   */
-  renewCredential: (() => Promise<Credential>) | undefined
-  /**
-   * What the call is doing: its newest attempt, its wait for earlier writes of its keys, or `waiting` for a
-   * backoff or a write id. Undefined while the call waits only for its overdue attempts.
-   */
-  currentAttemptOrWait: Attempt | WriteOrderWait | 'waiting' | undefined
-  /** The attempts that are overdue but still in flight. */
-  overdueAttempts: Set<Attempt> | undefined
+  readonly place: PlaceInWriteOrder | undefined
+  readonly #resolve: CallSetup['resolve']
+  readonly #reject: CallSetup['reject']
+  #state: CallState = { type: 'getting-secret' }
+  #credential: Credential
+  #renewCredential: (() => Promise<Credential>) | undefined
   /** True if the call has waited since it got its secret, so the token function may have a newer secret. */
-  hasWaitedSinceGettingSecret: boolean
-  hasEnded: boolean
-  /**
-   * For each endpoint, how often it has failed in this call, and when it may be asked again. Undefined before
-   * the first failure.
-   */
-  failuresByEndpoint:
-    | Map<
-        string,
-        { readonly failureCount: number; readonly retryNotBefore: number; readonly isPermanent: boolean }
-      >
-    | undefined
-  allEndpointsPausedUntil: number
-  lastError: TrivetError | undefined
-  lastErrorEndpoint: string | undefined
-  /**
-   * The id by which the server recognizes a retry of this write. The client replaces the id only while no
-   * attempt is in flight, because the server could otherwise apply the write under both ids.
-   */
-  writeId: WriteId | undefined
+  #hasWaited = false
+  #wasAttempted = false
+  #overdueAttempts: Set<Attempt> | undefined
+  #backoff: Backoff | undefined
+  #lastFailure: { readonly error: TrivetError; readonly endpoint: string } | undefined
+  #writeId: WriteId | undefined
   /**
    * If an earlier attempt may have taken effect, the error that says why its outcome is unknown. The call
    * then rejects with `outcome-unknown`, unless a later response has the write's final outcome.
    */
-  unknownOutcomeError: TrivetError | undefined
-}
+  #unknownOutcomeError: TrivetError | undefined
 
-/** Whether an earlier write of the same keys is still open. */
-export function hasEarlierWrite({ writeOrderPlace }: Call): boolean {
-  return writeOrderPlace !== undefined && !writeOrderPlace.isFirstInWriteOrder
+  constructor({ request, span, deadline, credential, context, resolve, reject }: CallSetup) {
+    this.request = request
+    this.requestKind = requestKindOf(request)
+    this.span = span
+    this.deadline = deadline
+    this.context = context
+    this.#credential = credential
+    this.#resolve = resolve
+    this.#reject = reject
+    if (request.idempotencyKey !== undefined) this.#writeId = keyedWriteId(request.idempotencyKey)
+    this.place =
+      request.writeTargets && (request.writeOrder ?? context.writeOrder).enter(request.writeTargets)
+    if (this.place !== undefined) this.place.backendCall = this
+  }
+
+  get state(): CallState['type'] {
+    return this.#state.type
+  }
+
+  get hasEnded(): boolean {
+    return this.#state.type === 'ended'
+  }
+
+  get credential(): Credential {
+    return this.#credential
+  }
+
+  /** The id by which the server recognizes a retry of this write. */
+  get writeId(): WriteId | undefined {
+    return this.#writeId
+  }
+
+  get lacksWriteId(): boolean {
+    return this.request.effect === 'once' && this.#writeId === undefined
+  }
+
+  get overdueAttemptCount(): number {
+    return this.#overdueAttempts?.size ?? 0
+  }
+
+  get backoff(): Backoff {
+    this.#backoff ??= new Backoff()
+    return this.#backoff
+  }
+
+  get hasFailedAttempt(): boolean {
+    return this.#backoff?.hasFailures === true
+  }
+
+  /** The error that the caller gets if all attempts fail. */
+  get lastError(): TrivetError | undefined {
+    return this.#lastFailure?.error
+  }
+
+  /** Whether an attempt that has ended may have taken effect. */
+  get isOutcomeUnknown(): boolean {
+    return this.#unknownOutcomeError !== undefined
+  }
+
+  /** Whether the call is a write with an attempt in flight. */
+  get mayStillTakeEffect(): boolean {
+    return this.request.effect !== 'none' && (this.state === 'attempting' || this.overdueAttemptCount > 0)
+  }
+
+  /**
+   * Gives the call another secret. `renew` asks the token function again. Returns false if a write could then
+   * be applied twice: the server remembers idempotency keys for each token separately, so it would not
+   * recognize the retry. A write in a session is safe, because the server refuses a session of another token.
+   */
+  trySetCredential(credential: Credential, renew?: () => Promise<Credential>): boolean {
+    if (this.#writeId?.idempotencyKey !== undefined && (this.isOutcomeUnknown || this.mayStillTakeEffect))
+      return false
+    this.#credential = credential
+    this.#renewCredential = renew
+    return true
+  }
+
+  /**
+   * Asks the token function for a new secret, after a node has refused the current one. A call does that only
+   * once, and only if the function may have a newer secret. Otherwise returns undefined.
+   */
+  renewCredential(credentials: Pick<Credentials, 'recordRefusal'>): Promise<Credential> | undefined {
+    const renew = this.#renewCredential
+    if (renew === undefined || !(credentials.recordRefusal(this.#credential) || this.#hasWaited))
+      return undefined
+    this.#renewCredential = undefined
+    return renew()
+  }
+
+  /** Gives a write its id if one is free. Returns false if the write must wait for an id. */
+  tryTakeWriteId(now: number): boolean {
+    if (this.lacksWriteId) this.#writeId = this.#credential.writeIdSource.tryTake(now)
+    return !this.lacksWriteId
+  }
+
+  /** Like `tryTakeWriteId`, for a write that joins a batch of this session, or a batch without a session. */
+  tryTakeWriteIdIn(sessionId: string | undefined, now: number): boolean {
+    const { writeIdSource } = this.#credential
+    this.#writeId ??= writeIdSource.tryTakeForBatch?.(now) ?? writeIdSource.tryTake(now)
+    const ownSessionId = this.#writeId?.sequenceNumber?.sessionId
+    if (sessionId === undefined || ownSessionId === undefined || ownSessionId === sessionId)
+      return !this.lacksWriteId
+    // A queued write must not keep a number that the writes ahead of it may need.
+    if (!this.#wasAttempted) this.#releaseWriteId()
+    return false
+  }
+
+  /** Waits for an id. Rejects as `WriteIdSource.take` does. */
+  async takeWriteId(): Promise<void> {
+    this.#writeId = await this.#credential.writeIdSource.take({
+      deadline: this.deadline,
+      signal: this.request.signal,
+    })
+    if (this.hasEnded) this.#writeId.markWriteEnded()
+  }
+
+  /** Gives up the id of an expired session. No attempt may be in flight, or have an unknown outcome. */
+  leaveExpiredSession(): void {
+    this.#writeId?.markSessionExpired()
+    this.#releaseWriteId()
+  }
+
+  #releaseWriteId(): void {
+    if (this.mayStillTakeEffect || this.isOutcomeUnknown)
+      throw this.finalErrorOf(
+        new Error('A write that may take effect must keep its id, or it could count twice'),
+      )
+    this.#writeId?.markWriteEnded()
+    this.#writeId = undefined
+  }
+
+  /**
+   * Queues a write that must wait for earlier writes, and returns true. The call then continues in
+   * `onDequeued` or `onQueueFailure`, unless it joins a batch. Throws the signal's reason.
+   */
+  tryQueue(now: number): boolean {
+    const { place, context } = this
+    if (place?.isFirstInWriteOrder && !this.#wasAttempted) context.writeWindow.enter(this, place, now)
+    if (place === undefined || place.isFirstInWriteOrder) return false
+    const { signal } = this.request
+    signal?.throwIfAborted()
+    this.#hasWaited = true
+    const wait = new WriteOrderWait(place, {
+      deadline: { at: this.deadline, timeouts: context.timeouts },
+      signal,
+      onFirstInWriteOrder: () => context.onDequeued(this),
+      onFailure: (error) => context.onQueueFailure(this, error),
+    })
+    this.#enter({ type: 'queued', wait })
+    return true
+  }
+
+  beginBackoff(): void {
+    this.#hasWaited = true
+    this.#enter({ type: 'backing-off' })
+  }
+
+  awaitOverdueAttempts(): void {
+    this.#enter({ type: 'awaiting-overdue' })
+  }
+
+  /** Begins an attempt, which the caller must send. */
+  beginAttempt(plan: AttemptPlan): Attempt {
+    this.span?.recordAttempt(plan.endpoint)
+    this.#wasAttempted = true
+    const attempt = new Attempt(this, plan)
+    this.#enter({ type: 'attempting', attempt })
+    return attempt
+  }
+
+  recordOverdue(attempt: Attempt): void {
+    this.#overdueAttempts ??= new Set()
+    this.#overdueAttempts.add(attempt)
+    this.awaitOverdueAttempts()
+  }
+
+  recordAttemptEnd(attempt: Attempt): void {
+    if (this.#overdueAttempts?.delete(attempt) !== true) this.awaitOverdueAttempts()
+  }
+
+  recordUnknownOutcome(error: TrivetError): void {
+    this.#unknownOutcomeError ??= error
+  }
+
+  /**
+   * Keeps the most informative error as `lastError`. That is a refusal from a node, followed by a timeout. A
+   * failed connection is the least informative, because one unreachable node does not explain why the other
+   * nodes failed too.
+   */
+  recordError(endpoint: string, error: TrivetError): void {
+    const last = this.#lastFailure
+    if (
+      last === undefined ||
+      error.code !== 'deadline-exceeded' ||
+      (isConnectionFailure(last.error) && !isConnectionFailure(error) && endpoint !== last.endpoint)
+    )
+      this.#lastFailure = { error, endpoint }
+  }
+
+  /**
+   * Chooses the error that the call rejects with. If an attempt of a write may have taken effect, or still may,
+   * that is `outcome-unknown`. Otherwise it is the given error.
+   */
+  finalErrorOf(error: unknown): unknown {
+    if (error instanceof TrivetError && error.code === 'outcome-unknown') return error
+    if (this.#unknownOutcomeError !== undefined)
+      return new TrivetError('outcome-unknown', this.#unknownOutcomeError.detail, { cause: error })
+    return this.mayStillTakeEffect ? unknownOutcomeError('an attempt has no response yet', error) : error
+  }
+
+  resolve(response: HttpResponse): void {
+    this.#resolve(response)
+    this.#end(true)
+    this.span?.endWithSuccess()
+  }
+
+  reject(error: unknown): void {
+    if (this.hasEnded) return
+    this.#reject(error)
+    this.#end(false)
+    this.span?.endWithError(error)
+  }
+
+  #end(hasSucceeded: boolean): void {
+    const state = this.#state
+    this.#enter({ type: 'ended' })
+    if (state.type === 'attempting') state.attempt.abandon()
+    if (this.#overdueAttempts !== undefined) for (const attempt of this.#overdueAttempts) attempt.abandon()
+    this.#writeId?.markWriteEnded()
+    if (this.place === undefined) return
+    this.place.leave()
+    this.context.writeWindow.leave(this, hasSucceeded)
+  }
+
+  #enter(state: CallState): void {
+    if (this.#state.type === 'queued') this.#state.wait.cancel()
+    if (!this.hasEnded) this.#state = state
+  }
 }
 
 /**
- * Returns the call that has this place in the client's order of writes. Undefined if the place is only
- * reserved so far, or if the call has ended.
+ * Whether the error reports a failed connection rather than a timeout. Both have the code
+ * `deadline-exceeded`, but only a failed connection has a `cause`.
  */
-export function callAtWriteOrderPlace(writeOrderPlace: PlaceInWriteOrder | undefined): Call | undefined {
-  return writeOrderPlace?.backendCall as Call | undefined
+function isConnectionFailure({ code, cause }: TrivetError): boolean {
+  return code === 'deadline-exceeded' && cause !== undefined
 }
 
-/**
- * Returns the current attempt of the previous write of this call's key, if the two writes may share a batch.
- */
-export function attemptOfPreviousWrite({ writeOrderPlace }: Call): Attempt | undefined {
-  const currentAttemptOrWait = callAtWriteOrderPlace(
-    writeOrderPlace?.previousBatchableWrite,
-  )?.currentAttemptOrWait
-  return currentAttemptOrWait instanceof Attempt ? currentAttemptOrWait : undefined
+function requestKindOf(request: ApiRequest): RequestKind {
+  if (request.effect !== 'none') return 'write'
+  const pathOrQuery = request.operation === undefined ? request.path : request.batchQueryString
+  if (pathOrQuery !== undefined && (hasMaxStale(pathOrQuery) || pathOrQuery.includes('consistency=stale')))
+    return 'local-read'
+  return request.operation === undefined ? 'other' : 'key-read'
 }
 
 /** The result of one attempt. `sent` is true if any byte of the request may have been sent. */
@@ -134,18 +385,24 @@ export type AttemptResult =
    * their order.
    */
   | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertakenByLaterWrite: boolean }
-  /** The attempt was not sent, because an earlier write of the key is in another request. */
+  /** The node refused the attempt's batch as a whole, so the write returns to the queue. */
   | { readonly type: 'deferred' }
   | { readonly type: 'failed'; readonly cause: unknown; readonly sent: boolean }
   /** The client gave up, because the attempt's time was over or the caller aborted the call. */
   | { readonly type: 'timeout' | 'aborted'; readonly sent: boolean }
 
 /**
- * The timer and the callbacks that a client's attempts share. `onAttemptEnd` runs once for each attempt, and
- * `onAttemptOverdue` at most once before that. Neither throws.
+ * The objects and callbacks that a client's calls share. `onAttemptEnd` runs once for each attempt, and
+ * `onAttemptOverdue` at most once before that. No callback throws.
  */
-export type AttemptContext = {
+export type CallContext = {
   readonly timeouts: Timeouts
+  readonly writeOrder: WriteOrdering
+  readonly writeWindow: WriteWindow
+  readonly batcher: { send(attempt: Attempt): void }
+  readonly onDequeued: (call: Call) => void
+  /** Called with the signal's reason, or with `deadline-exceeded`. */
+  readonly onQueueFailure: (call: Call, error: unknown) => void
   readonly onAttemptOverdue: (attempt: Attempt) => void
   readonly onAttemptEnd: (attempt: Attempt, result: AttemptResult) => void
 }
@@ -181,12 +438,6 @@ export class Attempt implements TimeoutHandler {
   readonly headersDeadline: number
   readonly refusalDueAt: number
   timerIndex = -1
-  /**
-   * The attempts that share a batch with this attempt, or `queued` while it waits for a batch. Only the
-   * batcher writes this field.
-   */
-  batchMembers: 'queued' | readonly Attempt[] | undefined
-  readonly #context: AttemptContext
   readonly #onAbort: (() => void) | undefined
   readonly #giveUpAt: number
   #request: SharedRequest | undefined
@@ -196,7 +447,6 @@ export class Attempt implements TimeoutHandler {
   constructor(
     call: Call,
     { endpoint, startedAt, headersTimeoutMs, overdueAfterMs, giveUpAt, refusalDueAt }: AttemptPlan,
-    context: AttemptContext,
   ) {
     this.call = call
     this.endpoint = endpoint
@@ -206,13 +456,12 @@ export class Attempt implements TimeoutHandler {
     this.headersDeadline = startedAt + headersTimeoutMs
     this.refusalDueAt = refusalDueAt
     this.#giveUpAt = giveUpAt
-    this.#context = context
     const { signal } = call.request
     if (signal !== undefined) {
       this.#onAbort = this.#giveUp.bind(this, 'aborted')
       signal.addEventListener('abort', this.#onAbort, { once: true })
     }
-    context.timeouts.set(
+    call.context.timeouts.set(
       this,
       overdueAfterMs === undefined ? giveUpAt : startedAt + overdueAfterMs,
       startedAt,
@@ -260,8 +509,8 @@ export class Attempt implements TimeoutHandler {
       return
     }
     this.#mayBecomeOverdue = false
-    this.#context.timeouts.set(this, finalDeadline, now)
-    if (!hasResponseBegun) this.#context.onAttemptOverdue(this)
+    this.call.context.timeouts.set(this, finalDeadline, now)
+    if (!hasResponseBegun) this.call.context.onAttemptOverdue(this)
   }
 
   /** Gives up the attempt. Must be called if the call ends while this attempt is in flight. */
@@ -282,8 +531,8 @@ export class Attempt implements TimeoutHandler {
   #end(result: AttemptResult): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    this.#context.timeouts.clear(this)
+    this.call.context.timeouts.clear(this)
     if (this.#onAbort !== undefined) this.call.request.signal?.removeEventListener('abort', this.#onAbort)
-    this.#context.onAttemptEnd(this, result)
+    this.call.context.onAttemptEnd(this, result)
   }
 }

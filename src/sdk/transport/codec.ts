@@ -24,19 +24,33 @@ export function pack(data: unknown): Bytes {
 }
 
 /**
- * Encodes the body of a batch request. `sequenceNumbers` has each write's number in its session, and
- * undefined for a read. `estimatedBytes` is the initial size of the buffer.
+ * An item of a batch. With `packedFields`, which is a map of at most 13 fields from `pack`, it has those fields and `op`.
+ * Otherwise it has its own fields.
  */
+export type BatchItem = {
+  readonly op: string
+  readonly packedFields?: Bytes
+  readonly [field: string]: unknown
+}
+
+/** An item with the field by which the server recognizes its retry. A read has no `id`. */
+type ItemWithId = {
+  readonly item: BatchItem
+  readonly idField: string
+  readonly id: number | string | undefined
+}
+
+/** Encodes the body of a batch request. `estimatedBytes` is the initial size of the buffer. */
 export function packBatch(
-  operations: readonly object[],
-  sequenceNumbers: readonly (number | undefined)[],
-  estimatedBytes: number,
+  items: readonly ItemWithId[],
+  { isOrdered, estimatedBytes }: { readonly isOrdered: boolean; readonly estimatedBytes: number },
 ): Bytes {
   const writer = new MessagePackWriter(estimatedBytes)
-  writer.writeHeader(typeBytes.map, 1)
+  writer.writeHeader(typeBytes.map, isOrdered ? 2 : 1)
+  if (isOrdered) writer.writeField('ordered', true)
   writer.writeValue('operations')
-  writer.writeHeader(typeBytes.list, operations.length)
-  for (const [index, operation] of operations.entries()) writer.writeMap(operation, sequenceNumbers[index])
+  writer.writeHeader(typeBytes.list, items.length)
+  for (const item of items) writer.writeItem(item)
   return writer.writtenBytes
 }
 
@@ -87,16 +101,29 @@ class MessagePackWriter {
     else if (Array.isArray(data)) this.#writeList(data)
     else if (isInstance(data, 'Uint8Array')) this.#writeWithSize(typeBytes.bytes, data)
     else if (isInstance(data, 'ArrayBuffer')) this.#writeWithSize(typeBytes.bytes, new Uint8Array(data))
-    else this.writeMap(data, undefined)
+    else this.#writeMap(data)
   }
 
-  /** Writes an object as a map. If `seq` is defined, it becomes the first field. */
-  writeMap(fields: object, seq: number | undefined): void {
+  writeItem({ item, idField, id }: ItemWithId): void {
+    const { op, packedFields } = item
+    if (packedFields === undefined) {
+      this.#writeMap(item, idField, id)
+      return
+    }
+    const startOffset = this.#offset
+    this.#writeBytes(packedFields)
+    const addedFieldCount = this.writeField('op', op) + this.writeField(idField, id)
+    // The type byte of a short map includes the number of its fields.
+    this.#buffer[startOffset] = (packedFields[0] ?? 0) + addedFieldCount
+  }
+
+  /** Writes an object as a map. If `id` is defined, it becomes the first field. */
+  #writeMap(fields: object, idField = '', id?: unknown): void {
     const startOffset = this.#offset
     this.writeHeader(typeBytes.map, 0)
-    let fieldCount = this.#writeField('seq', seq)
+    let fieldCount = this.writeField(idField, id)
     for (const name in fields)
-      if (Object.hasOwn(fields, name)) fieldCount += this.#writeField(name, fields[name as keyof object])
+      if (Object.hasOwn(fields, name)) fieldCount += this.writeField(name, fields[name as keyof object])
     if (fieldCount < typeBytes.map.inlineSizeLimit) {
       this.#buffer[startOffset] = typeBytes.map.inlineSizeTypeByte + fieldCount
       return
@@ -117,7 +144,7 @@ class MessagePackWriter {
   }
 
   /** Writes a field unless it is undefined. Returns the number of fields written. */
-  #writeField(name: string, field: unknown): 0 | 1 {
+  writeField(name: string, field: unknown): 0 | 1 {
     if (field === undefined) return 0
     this.#writeText(name)
     this.writeValue(field)
@@ -148,6 +175,10 @@ class MessagePackWriter {
 
   #writeWithSize(type: TypeBytes, content: Uint8Array, size = content.length): void {
     this.writeHeader(type, size)
+    this.#writeBytes(content)
+  }
+
+  #writeBytes(content: Uint8Array): void {
     this.#reserveBytes(content.length).set(content, this.#offset)
     this.#offset += content.length
   }

@@ -207,7 +207,7 @@ export function unknownOutcomeError(reasonText: string, cause?: unknown): Trivet
 }
 
 /** Reads the error that a node has sent. Undefined if the response is not from a Trivet node. */
-function readNodeError(response: HttpResponse): TrivetError | undefined {
+export function readNodeError(response: HttpResponse): TrivetError | undefined {
   const problem = response.batchOperationResult ?? parseJsonErrorBody(response) ?? {}
   // The response to a HEAD has no body, only the code in a header.
   const code = problem['code'] ?? response.headers.get(fieldNames.error)

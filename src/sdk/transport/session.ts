@@ -13,6 +13,14 @@ import { abortable } from '../support/sleep.ts'
 const maxOpenWrites = 1024
 
 /**
+ * A session frees its numbers only in order. If it has no free number although at most this many writes are
+ * open, slow writes hold it up, and the other writes continue in another session.
+ */
+const maxSlowWrites = 64
+/** The most sessions that a client keeps besides its current one, because each takes memory on every node. */
+const maxSpareSessions = 3
+
+/**
  * After this idle time the client opens a new session, because the server ends a session after ten idle
  * minutes.
  */
@@ -30,13 +38,14 @@ export interface WriteId {
    * key instead.
    */
   readonly sequenceNumber: SessionSequenceNumber | undefined
+  readonly idempotencyKey?: string
   /** Must be called when the write has a response or is given up. The server may then forget its outcome. */
   markWriteEnded(): void
   /** Must be called when the server no longer knows the session. Later writes get a new session. */
   markSessionExpired(): void
 }
 
-interface SessionSequenceNumber {
+export interface SessionSequenceNumber {
   readonly sessionId: string
   readonly seq: number
   /** The header of a batch with several writes of the session. Each write has its own `seq` in the body. */
@@ -84,6 +93,7 @@ export function keyedWriteId(key: string): WriteId {
   return {
     header: () => [fieldNames.idempotencyKey, headerValue],
     sequenceNumber: undefined,
+    idempotencyKey: key,
     markWriteEnded: () => {},
     markSessionExpired: () => {},
   }
@@ -92,8 +102,11 @@ export function keyedWriteId(key: string): WriteId {
 /** Uses one session for all writes. For clients with many writes. */
 export class WriteSession implements WriteIdSource {
   readonly #openSession: () => Promise<string>
+  /** The sessions that were once held up. The client returns to them when the current session is. */
+  readonly #spareSessions = new Set<ServerSession>()
   #currentSession: ServerSession | undefined
   readonly #onExpired = (session: ServerSession): void => {
+    this.#spareSessions.delete(session)
     if (this.#currentSession === session) this.#currentSession = undefined
   }
 
@@ -143,7 +156,17 @@ export class WriteSession implements WriteIdSource {
     return new SessionWriteId(session, seq, this.#onExpired)
   }
 
+  #switchFrom(heldUpSession: ServerSession): void {
+    const spareSession = [...this.#spareSessions].find(({ isHeldUp }) => !isHeldUp)
+    if (spareSession !== undefined) this.#spareSessions.delete(spareSession)
+    if (this.#spareSessions.size >= maxSpareSessions) return
+    this.#spareSessions.add(heldUpSession)
+    this.#currentSession = spareSession
+    heldUpSession.wakeAllWrites('retry')
+  }
+
   #currentOrNewSession(now: number): ServerSession {
+    if (this.#currentSession?.isHeldUp) this.#switchFrom(this.#currentSession)
     const currentSession = this.#currentSession
     if (currentSession !== undefined && !currentSession.hasBeenIdleTooLong(now)) return currentSession
     const session = new ServerSession()
@@ -152,7 +175,7 @@ export class WriteSession implements WriteIdSource {
       (id) => session.markOpened(id),
       (error: unknown) => {
         if (this.#currentSession === session) this.#currentSession = undefined
-        session.markOpenFailed(error)
+        session.wakeAllWrites({ error })
       },
     )
     return session
@@ -246,6 +269,7 @@ type WakeReason = 'retry' | 'timeout' | { readonly error: unknown }
 class ServerSession {
   #id: string | undefined
   #lastSeq = 0
+  #openWriteCount = 0
   /**
    * All writes up to this sequence number have ended. The client sends the number to the server, which may
    * then forget their outcomes.
@@ -268,9 +292,15 @@ class ServerSession {
   takeSequenceNumber(now: number): number | undefined {
     if (this.#id === undefined || this.#freeSequenceNumbers <= 0) return undefined
     this.#lastSeq += 1
+    this.#openWriteCount += 1
     this.#openWriteFlags[this.#lastSeq % maxOpenWrites] = 1
     this.#lastUsedAt = now
     return this.#lastSeq
+  }
+
+  /** Whether a few slow writes keep all numbers in use. */
+  get isHeldUp(): boolean {
+    return this.#freeSequenceNumbers <= 0 && this.#openWriteCount <= maxSlowWrites
   }
 
   /** Whether any write waits for this session to open or to free a number. */
@@ -295,6 +325,7 @@ class ServerSession {
     // Ignores a write that has already ended, because a later write may use the same index of
     // `#openWriteFlags` by now.
     if (seq <= this.#ackedSeq) return
+    this.#openWriteCount -= this.#openWriteFlags[seq % maxOpenWrites] ?? 0
     this.#openWriteFlags[seq % maxOpenWrites] = 0
     while (this.#ackedSeq < this.#lastSeq && this.#openWriteFlags[(this.#ackedSeq + 1) % maxOpenWrites] === 0)
       this.#ackedSeq += 1
@@ -306,8 +337,8 @@ class ServerSession {
     this.#wakeWaitingWrites()
   }
 
-  markOpenFailed(error: unknown): void {
-    for (const wakeWrite of [...this.#waitingWrites]) wakeWrite({ error })
+  wakeAllWrites(reason: WakeReason): void {
+    for (const wakeWrite of [...this.#waitingWrites]) wakeWrite(reason)
   }
 
   /**
@@ -333,6 +364,8 @@ class ServerSession {
 
   #wakeWaitingWrites(): void {
     let freeSequenceNumbers = this.#id === undefined ? 0 : this.#freeSequenceNumbers
+    // One woken write is enough to move all of them to another session.
+    if (this.isHeldUp) freeSequenceNumbers = 1
     for (const wakeWrite of this.#waitingWrites) {
       if (freeSequenceNumbers <= 0) return
       freeSequenceNumbers -= 1

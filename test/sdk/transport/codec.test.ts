@@ -3,9 +3,9 @@
 import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
 import { op, withConditions } from '../../../src/sdk/model/operations.ts'
-import { pack, packBatch, unpack } from '../../../src/sdk/transport/codec.ts'
+import { type BatchItem, pack, packBatch, unpack } from '../../../src/sdk/transport/codec.ts'
 
-type Operations = Parameters<typeof packBatch>[0]
+type Operations = readonly BatchItem[]
 
 function expectRoundTrip(operations: Operations, seqs: readonly (number | undefined)[] = []): void {
   // Bytes are compared as text, because a deep comparison of large arrays is slow.
@@ -14,7 +14,10 @@ function expectRoundTrip(operations: Operations, seqs: readonly (number | undefi
       name,
       field instanceof Uint8Array ? [field.join()] : field,
     ])
-  const { operations: read, ...rest } = unpack(packBatch(operations, seqs, 0)) as { operations: object[] }
+  const items = operations.map((item, at) => ({ item, idField: 'seq', id: seqs[at] }))
+  const { operations: read, ...rest } = unpack(packBatch(items, { isOrdered: false, estimatedBytes: 0 })) as {
+    operations: object[]
+  }
   const numbered = operations.map((one, at) => (seqs[at] === undefined ? one : { seq: seqs[at], ...one }))
   expect(read.map(plain)).toEqual(numbered.map(plain))
   expect(rest).toEqual({})

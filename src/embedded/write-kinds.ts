@@ -1,0 +1,97 @@
+// Describes each kind of write for `NodeWrites`: which keys it changes, and how it becomes a command.
+
+import assert from 'node:assert/strict'
+import type { RangeDeleted } from '../protocol/keys.ts'
+import type { KeyBounds, SingleOperation } from '../sdk/model/operations.ts'
+import type { TransactionRequest } from '../sdk/model/results.ts'
+import { workOfOperation, workOfRangeDelete, workOfTransaction } from '../sdk/model/work.ts'
+import { writeTargetsOf } from '../sdk/model/write-order.ts'
+import type { Idempotency } from '../service/idempotency.ts'
+import type { InputDialect } from '../service/input/input.ts'
+import { boundsOf } from '../service/limits.ts'
+import { operations, type Response, responseOfResult } from '../service/operations.ts'
+import { isWrite, parseStandaloneOperation, rawTargetOf } from '../service/parse.ts'
+import type { Call } from '../service/permit.ts'
+import { Reply } from '../service/reply.ts'
+import type { Service } from '../service/service.ts'
+import { responseOfTransaction, type TransactionResponse } from '../service/transactions.ts'
+import type { EmbeddedWrite } from './node-writes.ts'
+
+export const embeddedDialect = { base64: false, allowsAnyContentType: true } as const satisfies InputDialect
+
+type WriteCall = Call & { readonly idempotency: Idempotency | undefined }
+
+export function keyWrite(
+  { auth, writes }: Service,
+  call: WriteCall,
+  rawOperation: SingleOperation,
+): EmbeddedWrite<Response> {
+  return {
+    call,
+    writeTargets: [rawOperation],
+    work: workOfOperation(rawOperation),
+    async prepare() {
+      let permit = await auth.authorize({ ...call, mode: 'write', target: rawTargetOf(rawOperation) })
+      const { operation, conditions } = parseStandaloneOperation(rawOperation, embeddedDialect)
+      assert(isWrite(operation), 'a read takes no place in the order of writes')
+      const { type, store, key } = operation
+      // Before refusing the write, check the token again with the leader. This node may not know the token's
+      // newest grants yet (`safety.md`, rule 20).
+      if (!permit.hasGrant('read-write', key)) permit = await auth.reauthorizeAfterBarrier(permit)
+      const sender = { token: permit.token, store, key }
+      return {
+        command: writes.commandOf(permit, { operation, conditions, idempotency: call.idempotency }),
+        unwrap: (result) => responseOfResult(new Reply(result, operations[type].resultType, sender).unwrap()),
+      }
+    },
+  }
+}
+
+export function rangeDelete(
+  { auth, writes }: Service,
+  call: WriteCall,
+  store: string,
+  bounds: KeyBounds,
+): EmbeddedWrite<RangeDeleted> {
+  return {
+    call,
+    writeTargets: [{ store, bounds }],
+    work: workOfRangeDelete(bounds),
+    async prepare() {
+      const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
+      const permit = await auth.authorize({ ...call, mode: 'write', target })
+      const { command } = await writes.prepareRangeDelete(permit, boundsOf(bounds), call.idempotency)
+      return {
+        command,
+        unwrap(result) {
+          const { revision, deleted } = new Reply(result, 'rangeDeleted', permit).unwrap()
+          return { revision, deleted }
+        },
+      }
+    },
+  }
+}
+
+export function transactionWrite(
+  { auth, transactions }: Service,
+  call: WriteCall,
+  request: TransactionRequest,
+): EmbeddedWrite<TransactionResponse> {
+  return {
+    call,
+    writeTargets: writeTargetsOf(request),
+    work: workOfTransaction(request),
+    async prepare() {
+      const permit = await auth.authorize({ ...call, mode: 'write', role: 'data' })
+      const transaction = await transactions.parse(permit, request, embeddedDialect)
+      const { command } = await transactions.prepare(permit, transaction, {
+        allowUnknownStores: true,
+        idempotency: call.idempotency,
+      })
+      return {
+        command,
+        unwrap: (result) => responseOfTransaction(transactions.replyOf(permit, command, result).unwrap()),
+      }
+    },
+  }
+}

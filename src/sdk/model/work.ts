@@ -1,0 +1,61 @@
+// Estimates how much work a call causes on a node. The estimate decides which calls share a batch, and how
+// many are in flight.
+
+import type { KeyBounds, Operation } from './operations.ts'
+import type { TransactionRequest } from './results.ts'
+
+export type Work = {
+  /**
+   * A batch responds only when its slowest item is done. So unrelated calls share a batch only if they have
+   * the same type.
+   * - `small`: few operations and few bytes.
+   * - `range`: deletes a range, which may have any number of keys.
+   * - `values`: a transaction that reads or compares values, which may have any size.
+   * - `large`: too many operations or bytes to gain from a batch with unrelated calls.
+   */
+  readonly type: 'small' | 'range' | 'values' | 'large'
+  /** The number of operations and conditions. */
+  readonly operations: number
+  /** The estimated size of the call in a request. */
+  readonly bytes: number
+}
+
+const maxSmallWork = { operations: 64, bytes: 64 * 1024 }
+
+/** The most work in one batch. A call with more is sent alone. */
+export const maxBatchWork = { operations: 4000, bytes: 4 * 1024 * 1024 }
+
+export function workOfOperation(operation: Operation): Work {
+  return workOf('small', 1, bytesOf(operation))
+}
+
+export function workOfRangeDelete({ prefix, start, end }: KeyBounds): Work {
+  return workOf('range', 1, bytesOf({ prefix: prefix + start + end }))
+}
+
+export function workOfTransaction({ conditions, onSuccess, onFailure }: TransactionRequest): Work {
+  const operations = [...onSuccess, ...onFailure]
+  const readsValues =
+    operations.some(({ op }) => op === 'get') || conditions.some((condition) => 'value' in condition)
+  const deletesRange = operations.some(({ op }) => op === 'deletePrefix')
+  const parts = [...conditions, ...operations]
+  const bytes = parts.reduce((sum, part) => sum + bytesOf(part), 0)
+  return workOf(deletesRange ? 'range' : readsValues ? 'values' : 'small', parts.length, bytes)
+}
+
+function workOf(type: Work['type'], operations: number, bytes: number): Work {
+  const isLarge = operations > maxSmallWork.operations || bytes > maxSmallWork.bytes
+  return { type: isLarge ? 'large' : type, operations, bytes }
+}
+
+function bytesOf({
+  key,
+  prefix,
+  value,
+}: {
+  readonly key?: string
+  readonly prefix?: string
+  readonly value?: Uint8Array
+}): number {
+  return 100 + 3 * ((key ?? prefix)?.length ?? 0) + (value?.length ?? 0)
+}

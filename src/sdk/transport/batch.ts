@@ -1,0 +1,158 @@
+// The calls of one `POST /v1/batch`: which calls fit, how they are encoded, and which result each gets.
+
+import { msgpackType } from '../../protocol/rest.ts'
+import { maxBatchWork } from '../model/work.ts'
+import { PlaceInWriteOrder } from '../model/write-order.ts'
+import type { Attempt, BatchableRequest, Call } from './call.ts'
+import { packBatch } from './codec.ts'
+import { mayProxyRefuseKey } from './paths.ts'
+import { unpackBatch } from './responses.ts'
+import type { HttpResponse } from './retry-rules.ts'
+import type { SessionSequenceNumber } from './session.ts'
+import type { HttpRequest } from './shared-request.ts'
+
+export type BatchedAttempt = Attempt & { readonly call: { readonly request: BatchableRequest } }
+
+/**
+ * Begins an attempt of a queued write, with the endpoint and the secret of `first`. Returns undefined if the
+ * write cannot be sent in that request, whose session is `sessionId`.
+ */
+export type StartFollower = (call: Call, first: Attempt, sessionId: string | undefined) => Attempt | undefined
+
+export class Batch {
+  readonly attempts: BatchedAttempt[] = []
+  /** The attempts of the writes that follow earlier writes of their keys in this batch. */
+  readonly followers: BatchedAttempt[] = []
+  /** The places of the writes, oldest first, if the batch has followers. */
+  #places: readonly PlaceInWriteOrder[] = []
+  #session: SessionSequenceNumber | undefined
+  #operations = 0
+  #bytes = 0
+
+  /** `heads` are attempts that wait for no earlier write. They have one endpoint, secret and session. */
+  constructor(heads: readonly BatchedAttempt[]) {
+    for (const attempt of heads) this.#add(attempt)
+  }
+
+  /**
+   * Adds the queued writes that wait only for writes of this batch (`safety.md`, rule 18), until the batch
+   * has `maxCalls` calls or is full.
+   */
+  addFollowers(
+    start: StartFollower,
+    { maxCalls, isNodeOlder }: { readonly maxCalls: number; readonly isNodeOlder: boolean },
+  ): void {
+    const [first, second] = this.attempts
+    if (first === undefined || !this.attempts.some(({ call }) => call.place?.hasFollowers)) return
+    if (isNodeOlder && needsOrderedBatch(first.call)) return
+    const heads = this.attempts.flatMap(({ call }) => call.place ?? [])
+    this.#places = PlaceInWriteOrder.withFollowers(heads, ({ backendCall }) => {
+      const call = backendCall as Call | undefined
+      const work = call?.request.work
+      if (call === undefined || work === undefined || (isNodeOlder && needsOrderedBatch(call))) return false
+      const wouldDelayOthers =
+        second !== undefined && work.type !== 'small' && work.type !== first.call.request.work.type
+      const fits =
+        this.attempts.length < maxCalls &&
+        this.#operations + work.operations <= maxBatchWork.operations &&
+        this.#bytes + work.bytes <= maxBatchWork.bytes
+      if (wouldDelayOthers || !fits) return false
+      const attempt = start(call, first, this.#session?.sessionId) as BatchedAttempt | undefined
+      if (attempt === undefined) return false
+      this.#add(attempt)
+      this.followers.push(attempt)
+      return true
+    })
+    this.attempts.sort(
+      (one, other) => (one.call.place?.placeNumber ?? 0) - (other.call.place?.placeNumber ?? 0),
+    )
+  }
+
+  buildRequest(): HttpRequest {
+    const calls = this.attempts.map(({ call }) => call)
+    // The idempotency key of a single write is sent as the header, which nodes of all versions understand.
+    const isAlone = calls.length === 1
+    const idHeader = this.#session?.batchHeader() ?? (isAlone ? calls[0]?.writeId?.header() : undefined)
+    const items = calls.map(({ request, writeId }) => {
+      const seq = writeId?.sequenceNumber?.seq
+      const key = isAlone ? undefined : writeId?.idempotencyKey
+      return {
+        item: request.operation ?? request.batchItem,
+        idField: key === undefined ? 'seq' : idempotencyFieldOf(request),
+        id: key ?? seq,
+      }
+    })
+    return {
+      method: 'POST',
+      path: `/v1/batch${calls[0]?.request.batchQueryString ?? ''}`,
+      headers: {
+        'Content-Type': msgpackType,
+        Accept: msgpackType,
+        ...(idHeader && { [idHeader[0]]: idHeader[1] }),
+      },
+      body: packBatch(items, {
+        isOrdered: !isAlone && calls.some(needsOrderedBatch),
+        estimatedBytes: this.#bytes,
+      }),
+    }
+  }
+
+  /** Ends each attempt with its part of the response. If the body is invalid, throws and ends none. */
+  deliver(response: HttpResponse): void {
+    const responses: HttpResponse[] = []
+    unpackBatch(response, this.attempts.length, (part) => responses.push(part))
+    const overtaken = responses.some(isRetriedRefusal) ? this.#findOvertaken(responses) : undefined
+    for (const [index, part] of responses.entries()) {
+      const attempt = this.attempts[index]
+      attempt?.endWithResponse(part, overtaken?.has(attempt.call.place) === true && isRetriedRefusal(part))
+    }
+  }
+
+  /**
+   * Finds the writes that have a later write of their keys in this batch, which the node did not refuse. Such a
+   * write must not be retried, because it would take effect last. Nodes up to 0.4.0 continue after any refusal,
+   * and newer nodes after a refusal by apply.
+   */
+  #findOvertaken(responses: readonly HttpResponse[]): ReadonlySet<PlaceInWriteOrder | undefined> {
+    const decided = responses.flatMap((part, index) =>
+      isRetriedRefusal(part) ? [] : (this.attempts[index]?.call.place ?? []),
+    )
+    return PlaceInWriteOrder.awaitedBy(new Set(decided), this.#places)
+  }
+
+  #add(attempt: BatchedAttempt): void {
+    const { request, writeId } = attempt.call
+    this.attempts.push(attempt)
+    this.#session ??= writeId?.sequenceNumber
+    this.#operations += request.work.operations
+    this.#bytes += request.work.bytes
+  }
+}
+
+/**
+ * Whether the call can share only a batch with the field `ordered`, which nodes up to 0.5.0 refuse. Their batches
+ * have no transactions, no range deletes, and only one idempotency key.
+ */
+export function needsOrderedBatch({ request, writeId }: Call): boolean {
+  return request.operation === undefined || writeId?.idempotencyKey !== undefined
+}
+
+/** The request that sends the call on its own route. Undefined if it must be sent as a batch of one. */
+export function unbatchedRequestOf(request: BatchableRequest): HttpRequest | undefined {
+  if (request.operation === undefined) return request
+  return mayProxyRefuseKey(request.operation.key)
+    ? undefined
+    : request.buildUnbatchedRequest(request.operation)
+}
+
+/**
+ * A node tells the idempotency key of a batch from the same key on another route. A write must have the same
+ * id whether it is sent alone or with others, or its retry would count twice.
+ */
+function idempotencyFieldOf(request: BatchableRequest): string {
+  return unbatchedRequestOf(request) === undefined ? 'batchIdempotencyKey' : 'idempotencyKey'
+}
+
+function isRetriedRefusal({ status }: HttpResponse): boolean {
+  return status === 410 || status === 429 || status === 503 || status === 507
+}

@@ -1,0 +1,94 @@
+// The SDK bounds its work in flight. The server is a model in virtual time, which shares its capacity among
+// all open requests, so that too many requests would all finish too late.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { connect, type Store, type TrivetError } from '../../../src/sdk/index.ts'
+import { simulate } from '../../../src/testing/index.ts'
+
+type Server = { readonly keysPerMs: number; readonly roundTripMs: number; isFull?: boolean }
+
+const keysPerCall = 500
+const written = { revision: 1, created: true, changed: true, deleted: true }
+const committed = JSON.stringify({ succeeded: true, revision: 1, results: Array(keysPerCall).fill(written) })
+
+function withServer(server: Server, test: (store: Store) => Promise<void>): Promise<unknown> {
+  let openRequests = 0
+  const fetch = async (url: string, { body }: RequestInit): Promise<Response> => {
+    await delay(server.roundTripMs)
+    if (!url.endsWith('/v1/transactions')) return Response.json({ session: 'one', ...written })
+    if (server.isFull && Buffer.from(body as Uint8Array).includes('contentType'))
+      return Response.json(
+        { status: 507, code: 'storage-full' },
+        { status: 507, headers: { 'Retry-After': '1' } },
+      )
+    openRequests += 1
+    for (let done = 0; done < keysPerCall; done += (20 * server.keysPerMs) / openRequests) await delay(20)
+    openRequests -= 1
+    return new Response(committed)
+  }
+  return simulate({ nodes: 1 }, async ({ endpoints, token }) => {
+    const store = connect({ endpoints, token, fetch }).store('default')
+    await store.set('opens the session', '')
+    await test(store)
+  })
+}
+
+function keysOf(call: number): string[] {
+  return Array.from({ length: keysPerCall }, (_, key) => `${call}/${key}`)
+}
+
+/** Starts all calls at once. Resolves with `done` or the error's outcome for each. */
+function burst(store: Store, calls: number, signal?: AbortSignal): Promise<string[]> {
+  const load = (call: number) =>
+    store.setMany(
+      keysOf(call).map((key) => [key, '']),
+      { signal },
+    )
+  return Promise.all(
+    Array.from({ length: calls }, (_, call) =>
+      load(call).then(
+        () => 'done',
+        (error: TrivetError) => error.outcome,
+      ),
+    ),
+  )
+}
+
+async function durationOf(call: Promise<unknown>): Promise<number> {
+  const start = performance.now()
+  await call
+  return performance.now() - start
+}
+
+it.each([4, 12])(
+  'of a burst that is twice too large, the first calls succeed, and the others have no effect: %i keys a millisecond',
+  (keysPerMs) =>
+    withServer({ keysPerMs, roundTripMs: 1 }, async (store) => {
+      const fitting = (5000 * keysPerMs) / keysPerCall
+      const ends = await burst(store, 2 * fitting)
+      expect(ends.indexOf('none')).toBeGreaterThan(0.8 * fitting)
+      expect(ends.join(' ')).toMatch(/^(done )+(none ?)+$/)
+    }),
+)
+
+it('a distant client sends more at once when it has seen that the cluster keeps up', () =>
+  withServer({ keysPerMs: 10_000, roundTripMs: 300 }, async (store) => {
+    expect(await durationOf(burst(store, 80))).toBeLessThan(4 * 300)
+    expect(await durationOf(burst(store, 80))).toBeLessThan(2 * 300)
+  }))
+
+it('a small write does not wait behind a burst, and an aborted burst frees its room and its keys', () =>
+  withServer({ keysPerMs: 10, roundTripMs: 1 }, async (store) => {
+    const ends = burst(store, 60, AbortSignal.timeout(100))
+    expect(await durationOf(store.set('other', ''))).toBeLessThan(10)
+    await ends
+    expect(await durationOf(store.deleteMany(keysOf(59)))).toBeLessThan(1500)
+  }))
+
+it('sets that a full cluster refuses do not hold up a large delete', () =>
+  withServer({ keysPerMs: 100, roundTripMs: 1, isFull: true }, async (store) => {
+    const ends = burst(store, 30)
+    expect(await durationOf(store.deleteMany(keysOf(99)))).toBeLessThan(100)
+    expect(new Set(await ends)).toEqual(new Set(['none']))
+  }))
