@@ -86,8 +86,8 @@ function defaultLimits() {
       free: 4 * KiB,
     },
     /**
-     * Limits how many listings of keys are streamed at once, because each stream may keep a read-only copy of
-     * the state (a checkpoint) on disk.
+     * Limits how many listings of keys are streamed at once, because each stream pins memory and the files
+     * of an earlier state.
      */
     keyStreams: { ...slotPoolDefaults, name: 'key streams', capacity: 80, share: 64 },
     connections: {

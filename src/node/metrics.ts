@@ -67,6 +67,7 @@ export function gatherMetrics(
     },
     snapshots: supervisor?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
     openCheckpoints: storage.logAndState?.machine.copies.openCheckpoints ?? 0,
+    longReads: storage.logAndState?.machine.reads.longReadCount() ?? 0,
     leases: storage.logAndState?.machine.catalog.leaseUsage,
     sessions: storage.logAndState?.machine.catalog.sessionUsage,
     expiringTokens: storage.logAndState?.machine.catalog

@@ -42,7 +42,7 @@ type ScanOptions = {
 
 /**
  * Reads a whole range page by page, as of one revision. The caller must close the scan, because a large scan
- * keeps a checkpoint (a copy of the state) on disk.
+ * pins memory and files.
  */
 export type Scan = {
   readonly revision: number

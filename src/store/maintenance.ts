@@ -123,7 +123,8 @@ export class StateMaintenance {
       .catch(onError)
     this.#startClearingWatchLog()
     const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0 && this.#hasSpaceToCompact
-    if (!isQuiet && !isLow && !mustErasePurgedValues) return
+    const hasObsoleteFiles = this.#options.database.tables?.hasObsoleteFiles() === true
+    if (!isQuiet && !isLow && !mustErasePurgedValues && !hasObsoleteFiles) return
     this.#runningCompaction ??= (
       mustErasePurgedValues ? this.#compactPurgedRanges() : this.#compactTables(isLow)
     )
@@ -227,6 +228,7 @@ export class StateMaintenance {
     const { database, watchLog, appliedState } = this.#options
     const { tables } = database
     if (tables === undefined || !this.#hasSpaceToCompact) return
+    if (tables.hasObsoleteFiles()) await tables.flushMemtable()
     for (const deadRows of [appliedState.changes.deadRows, appliedState.histories.deadRows]) {
       if (deadRows.bytes < minDeletedBytesToCompact) continue
       const requiredDeadFraction = isLow

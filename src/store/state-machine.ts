@@ -47,6 +47,8 @@ export type StateMachineOptions = {
   readonly flushEveryMs?: number
   /** Apply waits while more than this many unflushed bytes are in memory. */
   readonly overlayBytes?: number | undefined
+  /** Long reads may keep about this much memory alive. Beyond it, the idlest of them end. Default: 256 MiB. */
+  readonly maxPinnedBytes?: number
   /** How much of the watch log is kept. Default: 10 minutes or 256 MiB, whichever is less. */
   readonly watchLog?: WatchLogLimits | undefined
   /** Only tests set `limits` and `thresholds`. All members of a cluster must have the same limits. */
@@ -193,14 +195,14 @@ export class StateMachine {
       tombstones,
       expiryCutoff: () => appliedState.expiryCutoff,
       runGuardedRead: this.#guard.readIfUsable,
+      checkUsable: () => this.#guard.checkUsable(),
     }
-    const acquireCheckpoint = () => this.#stateCopies.acquireCheckpoint()
     const rangeReads = new RangeReads({
       ...readSources,
       appliedState,
       tokens,
       nextExpiry: appliedState.changes.nextExpiry,
-      acquireCheckpoint,
+      maxPinnedBytes: options.maxPinnedBytes ?? 256 * 1024 * 1024,
     })
     this.reads = readsOf({
       ...readSources,
@@ -208,7 +210,6 @@ export class StateMachine {
       rangeReads,
       watchLog: this.#watchLog,
       waitForLargeCommand: this.#applier.waitForLargeCommand,
-      checkUsable: () => this.#guard.checkUsable(),
     })
     this.catalog = new Catalog(appliedState)
     const usedOverlayFraction = () => rowWriter.overlay.bytes / this.#applier.maxUnflushedBytes
@@ -218,7 +219,7 @@ export class StateMachine {
   }
 
   /** Snapshots, backups and the files of the state. */
-  get copies(): Omit<StateCopies, 'verifyRows' | 'acquireCheckpoint'> {
+  get copies(): Omit<StateCopies, 'verifyRows'> {
     return this.#stateCopies
   }
 

@@ -50,6 +50,7 @@ describe('the state view of a node', () => {
     const stream = await open()
     level.failWrite(1, 'ENOSPC')
     await machine.run(set('k', 'v'))
+    await expect(machine.state.flush()).rejects.toThrow('No space')
     await expect(open()).rejects.toEqual(notReady)
     await expect(state.list({ store: 'default', limit: 9, maxBytes: 999 })).rejects.toEqual(notReady)
     await expect(state.get('default', bytes('k'))).rejects.toEqual(notReady)

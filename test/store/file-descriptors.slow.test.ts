@@ -27,8 +27,8 @@ const timer = setInterval(() => taken.length > 0 && closeSync(taken.pop()), 60)
 await written
 const answers = new Set()
 while (!answers.has('read')) {
-  const read = machine.state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000 })
-  answers.add(await read.then(({ close }) => close()).then(() => 'read', (error) => error.code))
+  const read = machine.state.copies.snapshot()
+  answers.add(await read.then((snapshot) => snapshot.close()).then(() => 'read', (error) => error.code))
   if (testStates.failures.length > 0) break
 }
 clearInterval(timer)

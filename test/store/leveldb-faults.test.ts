@@ -10,6 +10,7 @@ import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { UnknownCommandError } from '../../src/store/commands/commands.ts'
 import type { StateFailure } from '../../src/store/engine/failure.ts'
+import { defaultThresholds } from '../../src/store/model/limits.ts'
 import { StateCorruptError, seal } from '../../src/store/rows/record.ts'
 import { metaKey, recordKey, watchLogTables } from '../../src/store/rows/rows.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
@@ -381,7 +382,11 @@ describe('a failed write to LevelDB', () => {
 
   it('fails both a waiting range read and a waiting apply when a LevelDB write fails', async () => {
     const level = await memory()
-    const { state } = await testStates.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
+    const { state } = await testStates.open(level, {
+      overlayBytes: 10_000,
+      flushEveryMs: 60_000,
+      thresholds: { ...defaultThresholds, listedUnwritten: 0 },
+    })
     level.failWrite(1, 'EIO')
     await state.apply(log(1))
     const listing = state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1 })

@@ -176,7 +176,7 @@ class RandomWalk {
   async #close(): Promise<void> {
     const { state } = this.#machine
     await Promise.all(this.#readers.splice(0))
-    expect(state.copies.openCheckpoints).toBe(0)
+    expect(state.copies.openCheckpoints + state.reads.longReadCount()).toBe(0)
     await state.copies.recreateDeletedFiles()
     await state.close()
     expect(this.#testStates.failures).toEqual([])

@@ -191,10 +191,21 @@ function peerMetrics({ network, snapshots }: NodeMetrics): object[] {
   ]
 }
 
-function healthMetrics({ openCheckpoints, repairs, freeBytes, isDiskSlow, clocks }: NodeMetrics): object[] {
+function healthMetrics({
+  openCheckpoints,
+  longReads = 0,
+  repairs,
+  freeBytes,
+  isDiskSlow,
+  clocks,
+}: NodeMetrics): object[] {
   const repairSeries = seriesBy('what', Object.entries({ log: repairs.log, state: repairs.state }))
   return [
-    gauge('trivet_frozen_states', 'Checkpoints of the state that long reads keep open', openCheckpoints),
+    gauge(
+      'trivet_frozen_states',
+      'Earlier states that checkpoints and long reads keep open',
+      openCheckpoints + longReads,
+    ),
     counter('trivet_repairs_total', 'Repairs begun, by the corrupt part', repairSeries),
     gauge('trivet_disk_free_bytes', 'Free space on the disk of the data directory, in bytes', freeBytes),
     gauge(

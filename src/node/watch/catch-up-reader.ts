@@ -148,6 +148,10 @@ export class CatchUpReader {
         yield mapAndClear(items, (item) => snapshotEvent(item, watcher.query.values))
         yield* pageReservationEvents(watcher)
       }
+    } catch (error) {
+      // The store ends the idlest reads when slow readers pin too much memory.
+      const isTooSlow = error instanceof TrivetError && error.code === 'overloaded'
+      throw isTooSlow ? new StreamEndedError({ type: 'lagged' }) : error
     } finally {
       await snapshotRead.close()
     }

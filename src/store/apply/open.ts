@@ -50,7 +50,7 @@ import { originalKeyOfReplacedRow, watchLogKeyForReplacedRow } from '../watch-lo
  * LevelDB's other settings keep their defaults. In particular, lowering its limit of open files from 1,000 to
  * 74 doubles the cost of random reads.
  */
-const writeBufferSize = 32 * 1024 * 1024
+export const writeBufferSize = 32 * 1024 * 1024
 
 /**
  * Opens LevelDB in this directory, and creates it if it does not exist. Rejects with a plain error if another

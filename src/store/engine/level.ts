@@ -1,8 +1,8 @@
-// The interface through which the state machine uses LevelDB, and its implementation on disk. Long reads use
-// checkpoints: read-only copies of the database.
+// The interface through which the state machine uses LevelDB, and its implementation on disk. Listings use
+// pinned iterators. Work on the whole state uses checkpoints: read-only copies of the database.
 
 import { join } from 'node:path'
-import type { AbstractLevel } from 'abstract-level'
+import type { AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import { Level } from 'level'
 import { type Clock, realClock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
@@ -47,6 +47,21 @@ export type RowIterator = AsyncIterable<KeyValuePair> & {
   close(): Promise<void>
 }
 
+export type PageIterator = Pick<RowIterator, 'nextv' | 'close'>
+
+/** An iterator that keeps showing the rows of the moment when it was opened, while batches are written. */
+export type PinnedIterator = PageIterator & {
+  /** Continues at this key, inclusive. Reads the disk on the event loop, as `getSync` does. */
+  seek(key: Uint8Array): void
+}
+
+/** The value files of one moment. They stay readable until `release`, even if they are garbage-collected. */
+export type PinnedValues = {
+  /** Returns an iterator that replaces the pointers in `rows` with their rows. */
+  followPointers(rows: PageIterator, range: RowRange): PageIterator
+  release(): Promise<void>
+}
+
 /** Read access to LevelDB, or to its replacement in a test. Keys and values are bytes. */
 export type Rows = {
   get(key: Uint8Array): Promise<Uint8Array | undefined>
@@ -81,6 +96,12 @@ export type LevelTables = {
    * returns false.
    */
   readonly compact: (span: KeySpan, shouldContinue: () => boolean) => Promise<void>
+  /** A number that grows by one whenever about a memtable's size has been written. */
+  readonly memtableNumber: () => number
+  /** Whether a closed iterator may have left replaced tables on the disk. `flushMemtable` removes them. */
+  readonly hasObsoleteFiles: () => boolean
+  /** Writes LevelDB's memtable into a table, and removes the files that nothing uses any more. */
+  readonly flushMemtable: () => Promise<void>
 }
 
 export type SweepOptions = {
@@ -103,6 +124,13 @@ export type StateLevel = Rows & {
    * Otherwise it returns the pointer that LevelDB stores for the row. Undefined if there are no value files.
    */
   getSome?(keys: Uint8Array[], shouldReadValue: PointerFilter): Promise<(Uint8Array | undefined)[]>
+  /**
+   * Opens an iterator that needs the read lock only during this call. It returns a large row as its pointer.
+   * Until it is closed, it keeps LevelDB's current memtables in memory, and the current tables on disk.
+   */
+  pinIterator(range: RowRange): PinnedIterator
+  /** Call it under the same read lock as `pinIterator`. Undefined if there are no value files. */
+  pinValues?(): PinnedValues
   readonly status: AbstractLevel<Uint8Array>['status']
   /**
    * Keeps reads and batches apart, to avoid a LevelDB bug. Every read of the open database must take this
@@ -169,18 +197,43 @@ export async function writeRows(
   database: BatchWritableLevel,
   rows: readonly Row[],
   clock: Clock,
-  onKey?: (key: Uint8Array) => void,
+  onKey?: (key: Uint8Array, valueBytes: number) => void,
 ): Promise<void> {
   const batch = database.batch()
   const timeSlice = new TimeSlice(clock)
   for (const { key, value } of rows) {
-    onKey?.(key)
+    onKey?.(key, value?.length ?? 0)
     if (value === undefined) batch.del(key)
     else batch.put(key, value)
     if (timeSlice.isOverAfter(key.length + (value?.length ?? 0))) await timeSlice.yield()
   }
   await database.lock.write(() => batch.write(syncWriteOptions))
 }
+
+/**
+ * Implements `StateLevel.pinIterator`. LevelDB reads an iterator's snapshot only while it creates the iterator
+ * (`DBImpl::NewIterator`), which then has its own references to the memtables and tables. So the snapshot is
+ * closed at once, and no compaction keeps two versions of a key for it (`safety.md`, rule 28).
+ */
+export function iteratorWithoutSnapshot(
+  database: {
+    snapshot(): AbstractSnapshot
+    iterator(options: RowRange & { snapshot: AbstractSnapshot }): PinnedIterator
+  },
+  range: RowRange,
+): PinnedIterator {
+  // abstract-level calls `ref` before each read of the iterator, and it would throw for a closed snapshot.
+  const snapshot = Object.assign(database.snapshot(), { ref() {}, unref() {} })
+  try {
+    return database.iterator({ ...range, snapshot })
+  } finally {
+    // A snapshot without references is released before `close` returns, and that cannot fail.
+    void snapshot.close()
+  }
+}
+
+/** The memory that a row takes in LevelDB's memtable besides its key and value, in bytes. */
+const memtableBytesPerRow = 32
 
 const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
 
@@ -223,12 +276,24 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     compact: async (span, shouldContinue) => {
       for (const { first, last } of await this.#compactionSteps(span)) {
         if (shouldContinue()) await this.#compactRange(first, last)
+        this.#compactionCount += 1
       }
+    },
+    memtableNumber: () => Math.floor(this.#writtenBytes / this.#memtableBytes),
+    hasObsoleteFiles: () => this.#hasObsoleteFiles,
+    flushMemtable: () => {
+      this.#hasObsoleteFiles = false
+      // Every compaction begins with the memtable, and no table has this key.
+      return this.#compactRange(Uint8Array.of(255), Uint8Array.of(255))
     },
   }
 
   readonly #pointReads: PointReads
   readonly #slowReads = new SlowReadDetector(realClock)
+  readonly #memtableBytes: number
+  #writtenBytes = 0
+  #compactionCount = 0
+  #hasObsoleteFiles = false
 
   constructor(
     directory: string,
@@ -236,6 +301,23 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   ) {
     super(directory, { ...encodings, writeBufferSize })
     this.#pointReads = new PointReads(directory, minBytesForPointReads)
+    this.#memtableBytes = writeBufferSize
+  }
+
+  pinIterator(range: RowRange): PinnedIterator {
+    const iterator = iteratorWithoutSnapshot(this, range)
+    const compactionCount = this.#compactionCount
+    const writtenBytes = this.#writtenBytes
+    return {
+      nextv: (size) => iterator.nextv(size),
+      seek: (key) => iterator.seek(key),
+      close: async () => {
+        await iterator.close()
+        // LevelDB removes replaced tables only at the end of a compaction, which an idle node may never start.
+        this.#hasObsoleteFiles ||=
+          this.#compactionCount > compactionCount || this.#writtenBytes > writtenBytes + this.#memtableBytes
+      },
+    }
   }
 
   override getSync(key: Uint8Array): Uint8Array | undefined {
@@ -267,7 +349,12 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
-    return this.#pointReads.trackBatch((onKey) => writeRows(this, rows, clock, onKey))
+    return this.#pointReads.trackBatch((onKey) =>
+      writeRows(this, rows, clock, (key, valueBytes) => {
+        this.#writtenBytes += key.length + valueBytes + memtableBytesPerRow
+        onKey(key)
+      }),
+    )
   }
 
   /**

@@ -7,7 +7,7 @@ import { readAhead } from '../leveldb/read-ahead.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { DeferredRow } from './deferred-row.ts'
-import type { RowIterator, RowRange, Rows, StateLevel } from './level.ts'
+import type { RowRange, Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'
 
 /** LevelDB, and the overlay whose unwritten rows are merged with LevelDB's rows. */
@@ -114,108 +114,20 @@ export async function* rowsOrPointersWithin(
     yield* mergeWithOverlay(source, bounds, readAhead(pagesUnderLock(database, bounds, database.stored)))
 }
 
-/** Returns one iterator over several ranges, in reverse if `options` says so. */
-export function iteratorOverRanges(
-  rows: RangeIterableRows,
-  ranges: readonly RecordRange[],
-  options: RowRange,
-): ReturnType<RangeIterableRows['iterator']> {
-  const remainingRanges = options.reverse === true ? [...ranges] : ranges.toReversed()
-  const openNextRange = (range = remainingRanges.pop()) => range && rows.iterator({ ...range, ...options })
-  let iterator = openNextRange()
-  return {
-    async nextv(size) {
-      for (; iterator !== undefined; iterator = openNextRange()) {
-        const page = await iterator.nextv(size)
-        if (page.length > 0 || remainingRanges.length === 0) return page
-        await iterator.close()
-      }
-      return []
-    },
-    close: async () => iterator?.close(),
-  }
-}
-
-/** Rows that can be read in ranges. */
-export type RangeIterableRows = { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> }
-
-/**
- * Returns a view of a range that merges LevelDB's rows with the overlay's unwritten rows. The caller must
- * hold the read lock from creating the view until its last use. Returns undefined if the range has more than
- * `maxUnflushedRows` unwritten rows, or an unwritten row whose value is not in memory.
- */
-export function mergeWithUnflushedRows(
-  { database, overlay }: RowSource,
-  { gte, lt }: RecordRange,
-  maxUnflushedRows: number,
-): RangeIterableRows | undefined {
-  let unflushedRowCount = 0
-  const unflushedRows = overlay.unflushedRowsWithin(
-    rowName(gte),
-    rowName(lt),
-    () => ++unflushedRowCount <= maxUnflushedRows,
-  )
-  if (unflushedRowCount > maxUnflushedRows || unflushedRows.some((row) => row instanceof DeferredRow))
-    return undefined
-  const countRowsBefore = (end: Uint8Array) =>
-    countWhile(unflushedRows, ({ key }) => Buffer.compare(key, end) < 0)
-  return {
-    iterator: (range) => {
-      const rowsInRange = unflushedRows.slice(
-        countRowsBefore(range.gte ?? gte),
-        countRowsBefore(range.lt ?? lt),
-      )
-      return rowsInRange.length === 0
-        ? database.iterator(range)
-        : mergingIterator(database, range, rowsInRange)
-    },
-  }
-}
-
-/**
- * Merges LevelDB's rows with the unwritten rows, which must be sorted by key. `nextv` may return the
- * unwritten rows in addition to the `size` rows that were asked for.
- */
-function mergingIterator(
-  database: Rows,
-  range: RowRange,
-  unflushedRows: readonly Row[],
-): ReturnType<RangeIterableRows['iterator']> {
-  const { follows: shouldReadValue = () => true, reverse = false } = range
-  const unflushedNames = new Set(unflushedRows.map(({ key }) => rowName(asBuffer(key))))
-  const levelIterator = database.iterator({
-    ...range,
-    follows: (key, pointer) => !unflushedNames.has(rowName(asBuffer(key))) && shouldReadValue(key, pointer),
-  })
-  const merger = new RowMerger(reverse ? unflushedRows.toReversed() : unflushedRows, reverse ? -1 : 1)
-  return {
-    async nextv(size) {
-      // Every row of a page may have been deleted in the overlay. An empty result would mean the end of the
-      // range, so the loop reads on until a row remains. The page size doubles each time, because this read
-      // blocks LevelDB writes and must end soon.
-      for (let pageSize = size; ; pageSize *= 2) {
-        const page = await levelIterator.nextv(pageSize)
-        const rows = page.length === 0 ? merger.remainingRows() : merger.mergePage(page)
-        if (rows.length > 0 || page.length === 0) return rows.map(({ key, value }) => [key, value])
-      }
-    },
-    close: () => levelIterator.close(),
-  }
-}
-
 /**
  * Returns a sorted copy of the overlay's rows in these ranges, for a caller that reads the ranges one by one.
  * The overlay itself is unsorted, so each range would otherwise need a pass over all its rows. No command may
- * be applied while the copy is in use.
+ * be applied while the copy is in use. `isWanted` is asked once for each row in the ranges.
  */
 export function copyOverlayRowsInRanges(
   overlay: RowSource['overlay'],
   ranges: readonly RecordRange[],
+  isWanted = () => true,
 ): RowSource['overlay'] {
   const starts = ranges.map(({ gte }) => rowName(gte)).sort()
   const ends = ranges.map(({ lt }) => rowName(lt)).sort()
   const isInRange = (name: string) =>
-    countWhile(starts, (bound) => bound <= name) > countWhile(ends, (bound) => bound <= name)
+    countWhile(starts, (bound) => bound <= name) > countWhile(ends, (bound) => bound <= name) && isWanted()
   const rows = overlay.unflushedRowsWithin(starts[0] ?? '', ends.at(-1) ?? '', isInRange)
   const countRowsBefore = (name: string) => countWhile(rows, ({ key }) => rowName(asBuffer(key)) < name)
   return { unflushedRowsWithin: (from, to) => rows.slice(countRowsBefore(from), countRowsBefore(to)) }
@@ -237,7 +149,7 @@ async function* mergeWithOverlay(
  * Merges the overlay's unwritten rows into pages from LevelDB. Both are in key order, or in reverse order if
  * `direction` is -1.
  */
-class RowMerger {
+export class RowMerger {
   readonly #unflushedRows: readonly Row[]
   readonly #direction: 1 | -1
   #nextUnflushedIndex = 0
@@ -245,6 +157,11 @@ class RowMerger {
   constructor(unflushedRows: readonly Row[], direction: 1 | -1) {
     this.#unflushedRows = unflushedRows
     this.#direction = direction
+  }
+
+  /** Whether all unwritten rows have been returned. */
+  get isDone(): boolean {
+    return this.#nextUnflushedIndex === this.#unflushedRows.length
   }
 
   mergePage(page: StoredRows): RangeRow[] {
@@ -280,5 +197,5 @@ function asListUnlessDeleted(row: Row): readonly RangeRow[] {
   // deferred rows.
   if (row instanceof DeferredRow) return [row]
   const { key, value } = row
-  return value === undefined ? [] : [{ key: Buffer.from(key), value }]
+  return value === undefined ? [] : [{ key: asBuffer(key), value }]
 }

@@ -180,7 +180,7 @@ export const defaultThresholds = {
    * A listing merges at most this many rows that are not in LevelDB yet. If its range has more such rows, the
    * listing waits until they are written to LevelDB.
    */
-  listedUnwritten: 1000,
+  listedUnwritten: 10_000,
   /**
    * Before a large range delete, each member reads the range's records into a cache. That cache is discarded
    * if more than this many of the records change before the delete is applied.

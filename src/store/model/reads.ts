@@ -59,8 +59,8 @@ export type KeyRange = Pick<ListQuery, 'store' | 'prefix' | 'start' | 'end' | 'r
 export type PageSize = Pick<ListQuery, 'limit' | 'maxBytes'>
 
 /**
- * A read of all keys in some ranges at one revision. The caller must close the read, because it may keep a
- * copy of the database on disk.
+ * A read of all keys in some ranges at one revision. The caller must close the read, because it may pin
+ * memory and files.
  */
 export type ConsistentRead<Listed = Item> = {
   readonly revision: number

@@ -66,12 +66,7 @@ export class HistoryReads {
         }))
         const rows = { iterator: (range: RowRange) => new HistoryIterator(runInView, revision, range) }
         return {
-          ...(await readPage(
-            rows,
-            keyPrefix,
-            { ...query, expiryCutoff, tombstones: [], maxSeeks: Number.POSITIVE_INFINITY },
-            signal,
-          )),
+          ...(await readPage(rows, keyPrefix, { ...query, expiryCutoff, tombstones: [] }, signal)),
           revision,
         }
       }

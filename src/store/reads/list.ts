@@ -1,7 +1,7 @@
 // Reads one page of a listing of a store's keys, from a consistent view of the rows.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import { iteratorOverRanges, type RangeIterableRows } from '../engine/pages.ts'
+import type { PageIterator, RowRange } from '../engine/level.ts'
 import { commonPrefix } from '../model/delimiters.ts'
 import { isExpired } from '../model/expiry.ts'
 import {
@@ -26,7 +26,7 @@ const readAheadBytes = 256 * 1024
 const readAheadRows = 1000
 /**
  * A page ends once it has read this many bytes of values that it does not return. Such reads do not fill the
- * page, so without the limit they could block LevelDB writes for long.
+ * page, so without the limit one page could take very long.
  */
 const maxDiscardedValueBytes = 4 * 1024 * 1024
 /**
@@ -35,25 +35,17 @@ const maxDiscardedValueBytes = 4 * 1024 * 1024
  * read produced.
  */
 const rowsToReadPerListedItem = 8
-/**
- * A listing with delimiters seeks past each group of keys with a common prefix. A page ends after this many
- * seeks, because the read blocks LevelDB writes.
- */
-const defaultMaxSeeks = 64
+/** A step of a page ends after it has skipped this many expired or hidden rows. */
+const skippedRowsPerStep = 1000
+
+/** The rows of one state. Each iterator of a listing begins where the previous one was left, or later. */
+export type ListedRows = { iterator(range: RowRange & RecordRange): PageIterator }
 
 type PageQuery = ListQuery &
   Partial<ValueLimit> & {
     readonly expiryCutoff: number
     /** The range tombstones of the same state as the rows. */
     readonly tombstones: readonly Tombstone[]
-    /**
-     * Returns the parts of a range that may contain visible rows (`TombstoneTable.subrangesToRead`). Default:
-     * the whole range.
-     */
-    readonly subrangesToRead?: (range: RecordRange) => readonly RecordRange[]
-    readonly maxSeeks?: number
-    /** The page ends after this many rows that tombstones hide, even if it is empty. Default: no limit. */
-    readonly maxHiddenRows?: number
   }
 
 type HiddenRowPredicate = (
@@ -61,23 +53,29 @@ type HiddenRowPredicate = (
   metadata: Pick<ItemMetadata, 'revision' | 'expires'>,
 ) => boolean
 
-/**
- * A page of a listing. `endedEarly` is true if the page is not full, but has reached `maxSeeks` or
- * `maxHiddenRows`.
- */
-type Page = { readonly items: ItemOrMetadata[]; readonly more: boolean; readonly endedEarly?: true }
+export type Page = { readonly items: ItemOrMetadata[]; readonly more: boolean }
+
+/** Runs all steps of `readPageInSteps`. */
+export async function readPage(...parameters: Parameters<typeof readPageInSteps>): Promise<Page> {
+  const steps = readPageInSteps(...parameters)
+  for (;;) {
+    const { value: page } = await steps.next()
+    if (page !== undefined) return page
+  }
+}
 
 /**
- * Reads one page, without expired records and records that a tombstone hides. Throws `StateCorruptError` if a
- * record is corrupt. If `signal` is aborted, throws its reason between two reads.
+ * Reads one page, without expired records and records that a tombstone hides. Yields whenever it has skipped
+ * many of them. Throws `StateCorruptError` if a record is corrupt. If `signal` is aborted, throws its reason
+ * between two reads.
  */
-export async function readPage(
-  rows: RangeIterableRows,
+export async function* readPageInSteps(
+  rows: ListedRows,
   keyPrefix: KeyPrefix,
   query: PageQuery,
   signal: AbortSignal | undefined,
-): Promise<Page> {
-  const { delimiters, maxSeeks = defaultMaxSeeks, maxHiddenRows = Number.POSITIVE_INFINITY } = query
+): AsyncGenerator<undefined, Page> {
+  const { delimiters } = query
   const range = rowRange(keyPrefix, query)
   const tombstones = overlappingTombstones(query.tombstones, range)
   const isHidden: HiddenRowPredicate = (rowKey, metadata) =>
@@ -88,25 +86,25 @@ export async function readPage(
     reverse: query.reverse === true,
     follows: pointerFilter(keyPrefix, query, isHidden),
   }
-  const openIterator = (within: RecordRange) =>
-    tombstones.length === 0 || query.subrangesToRead === undefined
-      ? rows.iterator({ ...within, ...options })
-      : iteratorOverRanges(rows, query.subrangesToRead(within), options)
+  const openIterator = (within: RecordRange) => rows.iterator({ ...within, ...options })
   let iterator = openIterator(range)
   const items: ItemOrMetadata[] = []
   let discardedValueBytes = 0
   let valueBytesLeft = query.valueBytes ?? Number.POSITIVE_INFINITY
   let bytes = 0
-  let seekCount = 0
-  let hiddenRowCount = 0
+  let skippedRowCount = 0
+  let stepCount = 1
   let readSize = delimiters === undefined ? readAheadRows : rowsToReadPerListedItem
   try {
     for (;;) {
+      if (skippedRowCount >= stepCount * skippedRowsPerStep) {
+        stepCount += 1
+        yield
+      }
       signal?.throwIfAborted()
-      if (hiddenRowCount > maxHiddenRows) return { items, more: true, endedEarly: true }
       // Ask for one more item than wanted, because it shows whether there are more.
       const wantedRowCount =
-        delimiters === undefined ? query.limit + 1 - items.length + hiddenRowCount : readAheadRows
+        delimiters === undefined ? query.limit + 1 - items.length + skippedRowCount : readAheadRows
       const rowsRead = await iterator.nextv(Math.min(wantedRowCount, readSize))
       if (rowsRead.length === 0) return { items, more: false }
       const itemCountBefore = items.length
@@ -118,16 +116,16 @@ export async function readPage(
         const prefix = commonPrefix(foundItem.key, query)
         if (prefix !== undefined && listedPrefix?.equals(prefix)) continue
         listedPrefix = undefined
-        const isDeleted = isHidden(rowKey, foundItem)
-        if (isDeleted) hiddenRowCount += 1
-        if (isDeleted || isExpired(foundItem, query.expiryCutoff)) continue
+        if (isExpired(foundItem, query.expiryCutoff) || isHidden(rowKey, foundItem)) {
+          skippedRowCount += 1
+          continue
+        }
         if (
           items.length >= query.limit ||
           bytes > query.maxBytes ||
           discardedValueBytes > maxDiscardedValueBytes
         )
           return { items, more: true }
-        if (seekCount >= maxSeeks) return { items, more: true, endedEarly: true }
         listedPrefix = prefix
         const item = prefix === undefined ? foundItem : itemForCommonPrefix(prefix, foundItem)
         valueBytesLeft -= valueSize(item)
@@ -142,11 +140,9 @@ export async function readPage(
         listedPrefix === undefined ? 2 * readSize : rowsToReadPerListedItem * (items.length - itemCountBefore)
       readSize = Math.min(readSize, readAheadRows)
       if (listedPrefix === undefined) continue
-      // The remaining keys with this prefix are skipped by opening a new iterator. The `seek` method of
-      // classic-level would do the same, but reads the disk on the event loop.
+      // The remaining keys with this prefix are skipped by opening a new iterator.
       await iterator.close()
       iterator = openIterator(rowRange(keyPrefix, { ...query, after: listedPrefix }))
-      seekCount += 1
     }
   } finally {
     await iterator.close()

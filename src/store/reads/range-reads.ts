@@ -5,54 +5,48 @@ import { raceWithAbort } from '../../runtime/abort.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { AppliedState } from '../apply/apply.ts'
-import type { KeyValuePair, Rows } from '../engine/level.ts'
+import { DeferredRow } from '../engine/deferred-row.ts'
+import type { KeyValuePair } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
-import { mergeWithUnflushedRows, type RangeIterableRows } from '../engine/pages.ts'
+import { copyOverlayRowsInRanges } from '../engine/pages.ts'
 import type { DueRecord, ExpiredItems } from '../model/commands.ts'
 import { expiryCutoff, type NextExpiryTracker } from '../model/expiry.ts'
-import type { ItemOrMetadata, ItemTypeForQuery } from '../model/items.ts'
+import type { ItemTypeForQuery } from '../model/items.ts'
 import type { Namespace } from '../model/namespaces.ts'
 import { type KeyPrefix, storeNameOf } from '../model/namespaces.ts'
 import type { ConsistentRead, KeyRange, ListPage, ListQuery, PageSize } from '../model/reads.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
-import type { Tombstone } from '../rows/tombstone.ts'
-import type { PinnedRows } from '../snapshots/checkpoint-pool.ts'
 import { readMeta } from '../snapshots/verify.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import { type KeyReadsOptions, keyPrefixOf } from './key-reads.ts'
-import { readPage, rowRange } from './list.ts'
+import { type Page, rowRange } from './list.ts'
+import { PinnedMemory } from './pinned-memory.ts'
+import { RangeView, type RecordVisibility } from './range-view.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
+  /** Throws if the state has failed or is closing. */
+  readonly checkUsable: () => void
+  readonly maxPinnedBytes: number
   readonly tokens: TokenTable
   readonly nextExpiry: NextExpiryTracker
   readonly appliedState: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
-  /** Returns a checkpoint (a read-only copy of LevelDB), which stays available until the caller closes it. */
-  readonly acquireCheckpoint: () => Promise<PinnedRows>
 }
 
 type ListOptions = { readonly signal?: AbortSignal | undefined }
 
-type PageLimits = { readonly maxSeeks?: number; readonly maxHiddenRows?: number }
-
-/** The revision of a state, and the facts that decide which of its records are visible. */
-type RecordVisibility = {
-  readonly revision: number
-  readonly expiryCutoff: number
-  readonly tombstones: readonly Tombstone[]
-  readonly subrangesToRead: (range: RecordRange) => readonly RecordRange[]
+type ResolvedRange = {
+  readonly keyPrefix: KeyPrefix
+  readonly query: ListQuery
+  readonly bounds: RecordRange
 }
 
-/**
- * While a listing holds Trivet's own read lock (`ReadWriteLock`), it skips at most this many rows that a
- * range delete has hidden, because the lock blocks writes. A listing that must skip more continues in a
- * checkpoint.
- */
-const maxDeletedRowsToSkip = 2000
+/** A view, and its first page unless that page needs further steps. */
+type StartedRead = { readonly view: RangeView; readonly page: Page | undefined }
 
 export class RangeReads {
   readonly #options: RangeReadsOptions
@@ -60,162 +54,166 @@ export class RangeReads {
   // listing may have to read whole large rows, for which no memory is reserved.
   readonly #pageReadSlots = new Semaphore(8)
 
-  // Listings that skip very many rows under tombstones run one at a time. Several of them together would hold
-  // up the leader's removal of these rows, so such listings would stay slow.
-  readonly #hiddenRowScanSlots = new Semaphore(1)
+  // Pages that skip very many expired or hidden rows take turns here. Together they would occupy all slots, and
+  // hold up the removal of these rows.
+  readonly #skippingSlot = new Semaphore(1)
+
+  /** The views that are still open after their first step. */
+  readonly #longReads = new PinnedMemory<RangeView>()
 
   constructor(options: RangeReadsOptions) {
     this.#options = options
   }
 
-  readonly #guardPageRead: RangeReadsOptions['runGuardedRead'] = (...read) =>
-    this.#pageReadSlots.run(() => this.#options.runGuardedRead(...read))
+  get longReadCount(): number {
+    return this.#longReads.readerCount
+  }
 
   async list<Query extends ListQuery>(
     query: Query,
     { signal }: ListOptions = {},
   ): Promise<ListPage<ItemTypeForQuery<Query>>> {
     signal?.throwIfAborted()
-    const { database, flush, acquireCheckpoint } = this.#options
-    const runGuardedRead = this.#guardPageRead
-    const keyPrefix = keyPrefixOf(this.#options.stores, query.store)
-    if (keyPrefix === undefined) throw noSuchStoreError(query.store)
-    const readWithVisibility = async (
-      rows: RangeIterableRows,
-      { revision, ...visibility }: RecordVisibility,
-      limits: PageLimits,
-    ) => {
-      const { endedEarly, ...page } = await readPage(
-        rows,
-        keyPrefix,
-        { ...query, ...limits, ...visibility },
-        signal,
-      )
-      this.#checkStoreExists(query.store, keyPrefix)
-      return {
-        endedEarly,
-        hasTombstones: visibility.tombstones.length > 0,
-        page: { ...page, revision } as ListPage<ItemTypeForQuery<Query>>,
-      }
+    const { view, page } = await this.#start([query], signal)
+    try {
+      if (page === undefined) await this.#keepOpen(view)
+      const { items, more } = page ?? (await this.#finishPage(view, signal))
+      return { items: items as ItemTypeForQuery<Query>[], more, revision: view.revision }
+    } finally {
+      await this.#close(view)
     }
-    const readFromRows = async (rows: Rows, limits: PageLimits) =>
-      readWithVisibility(rows, await this.#visibilityOf(rows), limits)
-    // The state's health is checked again once the lock is acquired. A command may have failed during the
-    // wait, and left half of its rows in the overlay.
-    const runUnderReadLock = <Read>(run: () => Promise<Read>) =>
-      runGuardedRead(() => database.lock.read(() => this.#options.runGuardedRead(run)))
-    // The listing must include rows that are not in LevelDB yet. It first tries to merge them in from the
-    // overlay. Waiting for the next batch could take long, because that batch may include a large command on
-    // another store.
-    const pageWithoutFlush = await runUnderReadLock(async () => {
-      const { appliedState, tombstones, expiryCutoff } = this.#options
-      if (appliedState.changes.isChangingStore(keyPrefix.store)) return undefined
-      const rows = mergeWithUnflushedRows(
-        this.#options,
-        rowRange(keyPrefix, query),
-        appliedState.thresholds.listedUnwritten,
-      )
-      return (
-        rows &&
-        readWithVisibility(rows, this.#visibility(appliedState.revision, expiryCutoff(), tombstones.all), {
-          maxHiddenRows: maxDeletedRowsToSkip,
-        })
-      )
-    })
-    if (pageWithoutFlush === undefined || pageWithoutFlush.endedEarly) await raceWithAbort(flush(), signal)
-    const { endedEarly, hasTombstones, page } =
-      pageWithoutFlush ??
-      (await runUnderReadLock(() => readFromRows(database, { maxHiddenRows: maxDeletedRowsToSkip })))
-    if (endedEarly !== true) return page
-    // This page has to skip many large prefixes or deleted rows, which would block LevelDB writes for too
-    // long. So read it from a checkpoint, which needs no lock.
-    const readFromCheckpoint = async () => {
-      signal?.throwIfAborted()
-      let checkpoint: PinnedRows
-      try {
-        checkpoint = await acquireCheckpoint()
-      } catch (error) {
-        if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
-        // The disk has no space for a checkpoint, so the short page is returned. An empty page would not do,
-        // because the caller continues after the page's last item. In that case the page is read under the
-        // lock again, without the limit on hidden rows.
-        return page.items.length > 0 ? page : (await runUnderReadLock(() => readFromRows(database, {}))).page
-      }
-      return (
-        await runGuardedRead(() => readFromRows(checkpoint.rows, { maxSeeks: query.limit })).finally(
-          checkpoint.close,
-        )
-      ).page
-    }
-    return hasTombstones ? this.#hiddenRowScanSlots.run(readFromCheckpoint) : readFromCheckpoint()
   }
 
-  async #visibilityOf(rows: Rows): Promise<RecordVisibility> {
-    const meta = await readMeta(rows)
-    const tombstones = await readTombstones(rows, meta, this.#options.tombstones.all)
-    return this.#visibility(
-      meta.revision,
-      expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
-      tombstones,
-    )
-  }
-
-  #visibility(revision: number, expiryCutoff: number, tombstones: readonly Tombstone[]): RecordVisibility {
-    const subrangesToRead = (range: RecordRange) =>
-      this.#options.tombstones.subrangesToRead(range, tombstones)
-    return { revision, expiryCutoff, tombstones, subrangesToRead }
-  }
-
-  /**
-   * Opens a read of several ranges at one revision. If all items fit into one page, they are read at once.
-   * Otherwise the pages are read from a checkpoint (a read-only copy of LevelDB).
-   */
+  /** Opens a read of several ranges at one revision, and reads its first page. */
   async openRead<Size extends PageSize>(
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
-    const { database, flush, acquireCheckpoint } = this.#options
-    const runGuardedRead = this.#guardPageRead
-    const resolvedRanges = ranges.map((range) => {
-      const keyPrefix = keyPrefixOf(this.#options.stores, range.store)
-      if (keyPrefix === undefined) throw noSuchStoreError(range.store)
-      return { keyPrefix, range }
-    })
-    await flush()
-    const checkStoreExists = () => {
-      for (const { keyPrefix, range } of resolvedRanges) this.#checkStoreExists(range.store, keyPrefix)
-    }
-    const singlePage = await runGuardedRead(() =>
-      database.lock.read(async () =>
-        readSinglePage(database, resolvedRanges, size, await this.#visibilityOf(database)),
-      ),
+    const { view, page } = await this.#start(
+      ranges.map((range) => ({ ...range, ...size })),
+      undefined,
     )
-    if (singlePage !== undefined) {
-      checkStoreExists()
-      return singlePage as ConsistentRead<ItemTypeForQuery<Size>>
+    await (page?.more === false ? view.close() : this.#keepOpen(view))
+    return {
+      revision: view.revision,
+      pages: ({ signal } = {}) =>
+        this.#pages(view, page, signal) as AsyncGenerator<ItemTypeForQuery<Size>[], void>,
+      close: () => this.#close(view),
     }
-    const { rows, close } = await acquireCheckpoint()
-    try {
-      checkStoreExists()
-      const { revision, ...visibility } = await runGuardedRead(() => this.#visibilityOf(rows))
-      async function* pages({ signal }: ListOptions = {}): AsyncGenerator<ItemTypeForQuery<Size>[], void> {
-        for (const { keyPrefix, range } of resolvedRanges) {
-          let after: Uint8Array | undefined
-          for (let more = true; more; ) {
-            const page = await runGuardedRead(() =>
-              readPage(rows, keyPrefix, { ...range, ...size, after, ...visibility }, signal),
-            )
-            after = page.items.at(-1)?.key
-            more = page.more
-            if (page.items.length > 0) yield page.items as ItemTypeForQuery<Size>[]
-          }
+  }
+
+  async *#pages(
+    view: RangeView,
+    firstPage: Page | undefined,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<Page['items'], void> {
+    this.#options.checkUsable()
+    for (let page = firstPage; ; page = await this.#readStep(this.#pageReadSlots, view, signal)) {
+      const { items, more } = page ?? (await this.#finishPage(view, signal))
+      if (!more) await this.#close(view)
+      if (items.length > 0) yield items
+      if (!more) return
+    }
+  }
+
+  async #finishPage(view: RangeView, signal: AbortSignal | undefined): Promise<Page> {
+    for (;;) {
+      const page = await this.#readStep(this.#skippingSlot, view, signal)
+      if (page !== undefined) return page
+    }
+  }
+
+  #readStep(slots: Semaphore, view: RangeView, signal: AbortSignal | undefined): Promise<Page | undefined> {
+    signal?.throwIfAborted()
+    this.#longReads.recordProgress(view)
+    return slots.run(() => this.#options.runGuardedRead(() => view.readStep(signal)))
+  }
+
+  /** Counts a view as a long read. Ends the idlest long reads while they pin too much memory together. */
+  async #keepOpen(view: RangeView): Promise<void> {
+    const longReads = this.#longReads
+    longReads.add(view, view.pinnedSizes())
+    while (longReads.bytes > this.#options.maxPinnedBytes && longReads.readerCount > 1)
+      await this.#close(longReads.idlestReader ?? view, tooSlowError)
+  }
+
+  #close(view: RangeView, errorForReader?: () => Error): Promise<void> {
+    this.#longReads.remove(view)
+    return view.close(errorForReader)
+  }
+
+  /** Opens a view that includes everything applied so far, and reads its first step. */
+  async #start(queries: readonly ListQuery[], signal: AbortSignal | undefined): Promise<StartedRead> {
+    const { database, stores, flush, runGuardedRead } = this.#options
+    const ranges = queries.map((query) => {
+      const keyPrefix = keyPrefixOf(stores, query.store)
+      if (keyPrefix === undefined) throw noSuchStoreError(query.store)
+      return { keyPrefix, query, bounds: rowRange(keyPrefix, query) }
+    })
+    for (let isFlushed = false; ; isFlushed = true) {
+      const openView = async () =>
+        isFlushed ? this.#viewStoredState(ranges) : this.#viewAppliedState(ranges)
+      const startedRead = await this.#pageReadSlots.run(async () => {
+        // The state's health is checked once the lock is acquired. A command may have failed during the wait,
+        // and left half of its rows in the overlay.
+        const view = await database.lock.read(() => runGuardedRead(openView))
+        try {
+          return view && { view, page: await runGuardedRead(() => view.readStep(signal)) }
+        } catch (error) {
+          await view?.close()
+          throw error
         }
-      }
-      return { revision, pages, close }
-    } catch (error) {
-      await close()
-      throw error
+      })
+      if (startedRead !== undefined) return startedRead
+      await raceWithAbort(flush(), signal)
     }
+  }
+
+  /**
+   * Opens a view of LevelDB and the overlay. Returns undefined if a bulk change of the ranges is on its way to
+   * LevelDB: its rows are incomplete, too many to sort in one turn, or not in memory.
+   */
+  #viewAppliedState(ranges: readonly ResolvedRange[]): RangeView | undefined {
+    const { appliedState, overlay, tombstones, expiryCutoff } = this.#options
+    const { changes, thresholds, revision } = appliedState
+    if (ranges.some(({ keyPrefix }) => changes.isChangingStore(keyPrefix.store))) return undefined
+    // Each view has its own list of the unwritten rows. The limit shrinks with the number of long reads, so
+    // that a crowd of new mirrors shares one batch instead.
+    let rowsLeft = thresholds.listedUnwritten / Math.max(1, this.#longReads.readerCount / 8)
+    const copy = copyOverlayRowsInRanges(
+      overlay,
+      ranges.map(({ bounds }) => bounds),
+      () => --rowsLeft >= 0,
+    )
+    const rows = ranges.map(({ bounds }) => copy.unflushedRowsWithin(rowName(bounds.gte), rowName(bounds.lt)))
+    if (rowsLeft < 0 || rows.some((list) => list.some((row) => row instanceof DeferredRow))) return undefined
+    return this.#view(ranges, rows, { revision, expiryCutoff: expiryCutoff(), tombstones: tombstones.all })
+  }
+
+  /** Opens a view of the state as of the last batch. */
+  async #viewStoredState(ranges: readonly ResolvedRange[]): Promise<RangeView> {
+    const { database, tombstones } = this.#options
+    const meta = await readMeta(database)
+    return this.#view(ranges, [], {
+      revision: meta.revision,
+      expiryCutoff: expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
+      tombstones: await readTombstones(database, meta, tombstones.all),
+    })
+  }
+
+  #view(
+    ranges: readonly ResolvedRange[],
+    unflushedRowsByRange: readonly (readonly Row[])[],
+    visibility: RecordVisibility,
+  ): RangeView {
+    const { database, stores, tombstones } = this.#options
+    const viewedRanges = ranges.map(({ keyPrefix, query, bounds }, at) => {
+      // The store may have been dropped while the read waited, and its rows partly removed.
+      if (keyPrefixOf(stores, query.store)?.store !== keyPrefix.store) throw noSuchStoreError(query.store)
+      const parts = tombstones.subrangesToRead(bounds, visibility.tombstones)
+      return { keyPrefix, query, parts, unflushedRows: unflushedRowsByRange[at] ?? [] }
+    })
+    return new RangeView(database, viewedRanges, visibility)
   }
 
   async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
@@ -264,15 +262,6 @@ export class RangeReads {
     finishScan(earliestExpiries[0]?.expires ?? Number.POSITIVE_INFINITY)
     return earliestExpiries.filter(({ expires }) => expires <= now).slice(0, limit)
   }
-
-  /**
-   * Throws if the store is gone. Call it after a read, because the store may have been dropped meanwhile, and
-   * its rows partly removed.
-   */
-  #checkStoreExists(namespace: Namespace, keyPrefix: KeyPrefix): void {
-    if (keyPrefixOf(this.#options.stores, namespace)?.store !== keyPrefix.store)
-      throw noSuchStoreError(namespace)
-  }
 }
 
 /**
@@ -302,32 +291,11 @@ function* mergeEarliestExpiries(
   return earliestExpiries
 }
 
-/** Returns all items if they fit into one page; undefined otherwise. */
-async function readSinglePage(
-  rows: Rows,
-  resolvedRanges: readonly { readonly keyPrefix: KeyPrefix; readonly range: KeyRange }[],
-  size: PageSize,
-  { revision, ...visibility }: RecordVisibility,
-): Promise<ConsistentRead<ItemOrMetadata> | undefined> {
-  const pagesRead: ItemOrMetadata[][] = []
-  const remainingLimits = { ...size }
-  for (const { keyPrefix, range } of resolvedRanges) {
-    const { items, more } = await readPage(
-      rows,
-      keyPrefix,
-      { ...range, ...remainingLimits, ...visibility, maxHiddenRows: maxDeletedRowsToSkip },
-      undefined,
-    )
-    if (more) return undefined
-    remainingLimits.limit -= items.length
-    for (const { key, value } of items) remainingLimits.maxBytes -= key.length + (value?.length ?? 0)
-    if (remainingLimits.limit <= 0 || remainingLimits.maxBytes <= 0) return undefined
-    if (items.length > 0) pagesRead.push(items)
-  }
-  async function* pages(): AsyncGenerator<ItemOrMetadata[], void> {
-    yield* pagesRead
-  }
-  return { revision, pages, close: () => Promise.resolve() }
+function tooSlowError(): TrivetError {
+  return new TrivetError(
+    'overloaded',
+    'This node has ended the listing, because slow listings held too much memory: read it faster, or in pages',
+  )
 }
 
 function noSuchStoreError(namespace: Namespace): TrivetError {

@@ -10,6 +10,8 @@ import { KeyReads } from './key-reads.ts'
 import type { RangeReads } from './range-reads.ts'
 
 export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'readHistory'> & {
+  /** The number of reads of ranges that pin an earlier state. */
+  longReadCount(): number
   readonly historyEvents: HistoryReads['readWatcherEvents']
   /**
    * Opens a reader of the watch log, up to the last applied change. If `store` is given, the reader starts at
@@ -56,6 +58,7 @@ export function readsOf(options: ReadsOptions): Reads {
       checkUsable()
       return (await historyReads.read(query, options?.signal)) as HistoryResults[Query['type']]
     },
+    longReadCount: () => rangeReads.longReadCount,
     waitForLargeCommand: options.waitForLargeCommand,
     historyEvents: (query, through) => historyReads.readWatcherEvents(query, through),
     async openWatchLog(store) {

@@ -1,5 +1,5 @@
-// Manages checkpoints: read-only copies of the state. A read of the live LevelDB blocks all writes to it, so
-// long reads use a checkpoint instead.
+// Manages checkpoints: read-only copies of the state. Backups, snapshots for other members and the
+// verification of all rows read them.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { Mutex } from '../../runtime/mutex.ts'
@@ -18,8 +18,7 @@ type SharedCheckpoint = TrackedCheckpoint & { pinCount: number; readonly rows: P
 
 /**
  * Shares checkpoints between readers. Checkpoints are created one at a time, and all readers that are waiting
- * when a creation begins get the same checkpoint. So a thousand watchers that arrive together cost a few
- * checkpoints, not a thousand.
+ * when a creation begins get the same checkpoint.
  */
 export class CheckpointPool {
   readonly #database: StateLevel

@@ -80,7 +80,7 @@ export class StateCopies {
    */
   async snapshot(): Promise<StateSnapshot> {
     await this.#flushToDatabase()
-    const { rows, close } = await this.acquireCheckpoint()
+    const { rows, close } = await this.#acquireCheckpoint()
     try {
       const meta = await this.#guard.readIfUsable(() => readMeta(rows))
       return new StateSnapshot({ rows, meta, clock: this.#clock, guardRead: this.#guard.readIfUsable, close })
@@ -124,7 +124,7 @@ export class StateCopies {
    */
   async *backup(): AsyncGenerator<Uint8Array, void> {
     await this.#flushToDatabase()
-    const { rows, close } = await this.acquireCheckpoint()
+    const { rows, close } = await this.#acquireCheckpoint()
     try {
       yield* backupOf({ rows, clock: this.#clock, guardRead: this.#guard.readIfUsable })
     } finally {
@@ -133,7 +133,7 @@ export class StateCopies {
   }
 
   /** Pins a checkpoint of the rows in LevelDB. The caller must close it. */
-  acquireCheckpoint(): Promise<PinnedRows> {
+  #acquireCheckpoint(): Promise<PinnedRows> {
     return this.#openIfUsable(() => this.#checkpoints.pin())
   }
 

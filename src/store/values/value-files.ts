@@ -96,6 +96,9 @@ type OpenFile = {
   isCollectionForced?: true
 }
 
+/** A reader's claim on the files that existed when it began. Their numbers are below `nextFileNumber`. */
+type Pin = { readonly nextFileNumber: number }
+
 export class ValueFiles {
   readonly #disk: Disk
   readonly #directory: string
@@ -113,6 +116,9 @@ export class ValueFiles {
   isEager = false
   #isClosed = false
   readonly #corruptFiles = new Set<number>()
+  readonly #pins = new Set<Pin>()
+  /** The files that have lost their name in the directory, and stay open for the readers that pin them. */
+  readonly #removedFiles = new Map<number, { readonly handle: DiskFile; readonly pins: Set<Pin> }>()
   /** Serializes appends, removals and restores. */
   readonly #mutex = new Mutex()
 
@@ -412,13 +418,32 @@ export class ValueFiles {
     return linkedFiles
   }
 
+  /** Keeps the current files readable until `release`. A later `read` is refused without harm. */
+  pin(): Pick<ValueFiles, 'read'> & { readonly release: () => Promise<void> } {
+    const pin = { nextFileNumber: this.#nextFileNumber }
+    this.#pins.add(pin)
+    return {
+      read: (location) => (this.#pins.has(pin) ? this.read(location) : Promise.reject(closedError())),
+      release: async () => {
+        this.#pins.delete(pin)
+        for (const [file, { handle, pins }] of this.#removedFiles) {
+          if (!pins.delete(pin) || pins.size > 0) continue
+          this.#removedFiles.delete(file)
+          await handle.close()
+        }
+      },
+    }
+  }
+
   /** Removes a file. No pointer may refer to the file any more. */
   remove(file: number): Promise<void> {
     return this.#mutex.run(async () => {
       const { handle } = this.#getOpenFile(file)
       this.#files.delete(file)
       this.#corruptFiles.delete(file)
-      await handle?.close()
+      const pins = new Set([...this.#pins].filter(({ nextFileNumber }) => file < nextFileNumber))
+      if (handle !== undefined && pins.size > 0) this.#removedFiles.set(file, { handle, pins })
+      else await handle?.close()
       await this.#disk.remove(join(this.#directory, fileNameOf(file))).catch(ignoreMissing)
     })
   }
@@ -471,7 +496,8 @@ export class ValueFiles {
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#mutex.idle
-    const openFiles = [...this.#files.values()]
+    const openFiles = [...this.#files.values(), ...this.#removedFiles.values()]
+    this.#removedFiles.clear()
     this.#files.clear()
     this.#currentFile = undefined
     for (const { handle } of openFiles) await handle?.close()
@@ -485,7 +511,7 @@ export class ValueFiles {
   }
 
   #getHandle(file: number): DiskFile {
-    const { handle } = this.#getOpenFile(file)
+    const { handle } = this.#removedFiles.get(file) ?? this.#getOpenFile(file)
     if (handle === undefined) throw corruptStateError(`${fileNameOf(file)} is missing`)
     return handle
   }

@@ -13,7 +13,16 @@ import { Mutex } from '../../runtime/mutex.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { Disk } from '../disk/disk.ts'
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
-import type { Checkpoint, PointerFilter, Rows, StateLevel, SweepOptions } from '../engine/level.ts'
+import type {
+  Checkpoint,
+  PinnedIterator,
+  PinnedValues,
+  PointerFilter,
+  RowRange,
+  Rows,
+  StateLevel,
+  SweepOptions,
+} from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ReadWriteLock } from '../engine/read-write-lock.ts'
 import { SlabAllocator } from '../engine/slabs.ts'
@@ -35,7 +44,7 @@ import {
   type ValueLocation,
   valueFileKey,
 } from './value-pointer.ts'
-import { ValueRows } from './value-rows.ts'
+import { ValueIterator, ValueRows } from './value-rows.ts'
 import { scanWithValues } from './value-scan.ts'
 import { searchPointers } from './value-search.ts'
 import { ValueSweeper } from './value-sweeper.ts'
@@ -191,6 +200,15 @@ export class ValueLevel extends ValueRows implements StateLevel {
 
   getSome(keys: Uint8Array[], shouldReadValue: PointerFilter): Promise<(Uint8Array | undefined)[]> {
     return super.getMany(keys, shouldReadValue)
+  }
+
+  pinIterator(range: RowRange): PinnedIterator {
+    return this.#database.pinIterator(range)
+  }
+
+  pinValues(): PinnedValues {
+    const files = this.#files.pin()
+    return { followPointers: (rows, range) => new ValueIterator(rows, files, range), release: files.release }
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {

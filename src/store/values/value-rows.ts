@@ -1,6 +1,13 @@
 // Reads rows from LevelDB, and follows the pointers to large rows in value files.
 
-import type { KeyValuePair, PointerFilter, RowIterator, RowRange, Rows } from '../engine/level.ts'
+import type {
+  KeyValuePair,
+  PageIterator,
+  PointerFilter,
+  RowIterator,
+  RowRange,
+  Rows,
+} from '../engine/level.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { ValueFiles } from './value-files.ts'
 import { decodePointer, isPointer, pointedRowSize } from './value-pointer.ts'
@@ -66,17 +73,17 @@ export class ValueRows implements Rows {
   }
 }
 
-class ValueIterator implements RowIterator {
-  readonly #rows: RowIterator
-  readonly #files: ValueFiles
+export class ValueIterator implements RowIterator {
+  readonly #rows: PageIterator
+  readonly #files: Pick<ValueFiles, 'read'>
   readonly #maxPageBytes: number
   readonly #pointerFilter: RowRange['follows']
   /** Rows that were read from LevelDB but not yet returned, because earlier large rows filled the page. */
   #leftoverRows: KeyValuePair[] = []
 
   constructor(
-    rows: RowIterator,
-    files: ValueFiles,
+    rows: PageIterator,
+    files: Pick<ValueFiles, 'read'>,
     { highWaterMarkBytes = defaultPageBytes, follows: shouldReadValue }: RowRange,
   ) {
     this.#rows = rows
@@ -88,7 +95,7 @@ class ValueIterator implements RowIterator {
   async nextv(size: number): Promise<KeyValuePair[]> {
     const rows = this.#leftoverRows.length > 0 ? this.#leftoverRows : await this.#rows.nextv(size)
     // Most pages have small rows only.
-    if (rows.length <= size && !rows.some(([, value]) => isPointer(value))) {
+    if (rows.length <= size && !rows.some((row) => isPointer(row[1]))) {
       this.#leftoverRows = []
       return rows
     }

@@ -224,7 +224,8 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
       ['other', 'r/25', 'r/new'],
       ['r/new', 'r/25', 'other'],
     ])
-    expect([await machine.run(range), read()]).toMatchObject([[{ deleted: 2 }], 3 + 3 + 2])
+    // A listing has one iterator, which sees the first row of each of the two hidden runs before it seeks.
+    expect([await machine.run(range), read()]).toMatchObject([[{ deleted: 2 }], 5 + 5 + 2])
   })
 
   it.each([
@@ -433,13 +434,9 @@ it('a listing skips thousands of deleted rows even if the disk is too full for a
   })
   const keys = Array.from({ length: 3500 }, (_, n) => set(`r/${n}`, ''))
   await machine.run(...keys, set('s', ''), { ...range, store: 'default' })
-  let copies = 0
-  const createCheckpoint = level.createCheckpoint.bind(level)
-  level.createCheckpoint = () =>
-    ++copies === 1 ? createCheckpoint() : Promise.reject(new TrivetError('storage-full', 'Full'))
-  const list = () => machine.state.reads.list({ store: 'default', ...size })
-  const page = { items: [{ revision: 3501 }], more: false }
-  expect([await list(), await list(), copies]).toMatchObject([page, page, 2])
+  level.createCheckpoint = () => Promise.reject(new TrivetError('storage-full', 'Full'))
+  const page = await machine.state.reads.list({ store: 'default', ...size })
+  expect(page).toMatchObject({ items: [{ revision: 3501 }], more: false })
 })
 
 describe('the LevelDB batch of a large command', () => {

@@ -121,10 +121,10 @@ it('reads the same number of rows for a delimited listing however many keys each
   }
 })
 
-it('a listing with a delimiter returns every common prefix across pages, and leaves no LevelDB checkpoint open', async () => {
+it('a listing with a delimiter returns every common prefix across pages, and leaves no read open', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(new MemoryState())
   await machine.run(...fill(80, 0, 9))
   expect(await allPages(machine.state, { ...level, limit: 70 })).toHaveLength(80)
-  expect(machine.state.copies.openCheckpoints).toBe(0)
+  expect(machine.state.reads.longReadCount()).toBe(0)
 })

@@ -72,9 +72,12 @@ it.each([1, 2, 3])('lists the same pages before and after a flush to LevelDB (se
 
 it('a listing waits for a flush to LevelDB if too many rows of its range are still only in memory', async () => {
   await using testStates = new TestStates()
-  const machine = await testStates.open(await memory(), noBatches)
+  const machine = await testStates.open(await memory(), {
+    ...noBatches,
+    thresholds: { ...defaultThresholds, listedUnwritten: 1000 },
+  })
   const { state } = machine
-  await machine.run(sets(defaultThresholds.listedUnwritten, 'v'))
+  await machine.run(sets(1000, 'v'))
   expect([(await state.reads.list(all)).items.length, state.durableIndex]).toEqual([1000, 0])
   await machine.run(set('more', 'v'))
   expect([(await state.reads.list({ ...all, prefix: bytes('m') })).items.length, state.durableIndex]).toEqual(
@@ -174,7 +177,7 @@ it('a long listing with a delimiter includes keys that are not yet flushed to Le
   await machine.run(set('170/0', 'v'))
   const { items } = await machine.state.reads.list({ ...all, delimiters: [bytes('/')] })
   expect(items.map(({ key }) => String(key))).toEqual(folders(71))
-  expect(machine.state.durableIndex).toBe(2)
+  expect(machine.state.durableIndex).toBe(1)
 })
 
 it('waits for a flush before listing a key whose TTL has changed and whose value is not in memory', async () => {

@@ -10,7 +10,7 @@ import { metaKey } from '../../../src/store/rows/rows.ts'
 import { CheckpointPool } from '../../../src/store/snapshots/checkpoint-pool.ts'
 import { set, TestStates } from '../../support/state-fixtures.ts'
 
-it('does not report corruption when a checkpoint is closed during a read', async () => {
+it('does not report corruption when a listing is closed during a read', async () => {
   await using testStates = new TestStates()
   const level = await openLevel(await testStates.directory(), { largeBytes: 40, fullBytes: 20_000 })
   const machine = await testStates.open(level)

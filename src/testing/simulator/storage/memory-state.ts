@@ -3,7 +3,14 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemoryLevel } from 'memory-level'
 import type { Clock } from '../../../runtime/clock.ts'
-import { type Checkpoint, type StateLevel, writeRows } from '../../../store/engine/level.ts'
+import {
+  type Checkpoint,
+  iteratorWithoutSnapshot,
+  type PinnedIterator,
+  type RowRange,
+  type StateLevel,
+  writeRows,
+} from '../../../store/engine/level.ts'
 import type { Row } from '../../../store/engine/overlay.ts'
 import { ReadWriteLock } from '../../../store/engine/read-write-lock.ts'
 
@@ -289,12 +296,21 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     return this.#readWithSnapshot(() => memoryLevelMethods._getMany.call(this, keys, options))
   }
 
-  _iterator(options: object): ClosableResource {
-    return this.#trackIterator(memoryLevelMethods._iterator.call(this, options))
+  pinIterator(range: RowRange): PinnedIterator {
+    return iteratorWithoutSnapshot(this, range)
+  }
+
+  _snapshot(options: object): ClosableResource {
+    return this.#countAsSnapshot(memoryLevelMethods._snapshot.call(this, options))
+  }
+
+  _iterator(options: { readonly snapshot?: object }): ClosableResource {
+    const iterator = memoryLevelMethods._iterator.call(this, options)
+    return options.snapshot === undefined ? this.#countAsSnapshot(iterator) : iterator
   }
 
   _keys(options: object): ClosableResource {
-    return this.#trackIterator(memoryLevelMethods._keys.call(this, options))
+    return this.#countAsSnapshot(memoryLevelMethods._keys.call(this, options))
   }
 
   /**
@@ -310,14 +326,14 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     }
   }
 
-  #trackIterator(iterator: ClosableResource): ClosableResource {
+  #countAsSnapshot(resource: ClosableResource): ClosableResource {
     this.#openSnapshot()
-    const close = iterator._close
-    iterator._close = () => {
+    const close = resource._close
+    resource._close = () => {
       this.#openSnapshots -= 1
-      return close.call(iterator)
+      return close.call(resource)
     }
-    return iterator
+    return resource
   }
 
   #openSnapshot(): void {

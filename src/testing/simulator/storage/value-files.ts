@@ -68,6 +68,7 @@ function withCheckpointDirectories(
     getMany: (keys) => state.getMany(keys),
     getSync: (key) => state.getSync(key),
     iterator: (range = {}) => state.iterator(range),
+    pinIterator: (range) => state.pinIterator(range),
     keys: (range = {}) => state.keys(range),
     write: (rows, clock) => pointerCheck.trackBatch(rows, () => state.write(rows, clock)),
     compact: () => state.compact(),
