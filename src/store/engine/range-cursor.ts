@@ -1,7 +1,8 @@
 // Walks once through a range of rows as they were at one moment, while commands are applied and batches are
 // written. It merges a pinned LevelDB iterator with the rows that were unwritten at that moment.
 
-import { countWhile, narrowRange, type RecordRange } from '../rows/record-range.ts'
+import { countWhile } from '../../runtime/binary-search.ts'
+import { narrowRange, type RecordRange } from '../rows/record-range.ts'
 import type { KeyValuePair, PageIterator, PinnedIterator, StateLevel } from './level.ts'
 import type { Row } from './overlay.ts'
 import { RowMerger } from './pages.ts'
