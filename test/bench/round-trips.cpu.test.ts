@@ -24,7 +24,7 @@ const pinned = {
   'bulk-load': 1,
   'small-deletes': 4,
   'replace-prefix': 4,
-  transactions: 14,
+  transactions: 10,
   'contended-update': 29,
   'lock-handover': 28,
   listing: 1,
