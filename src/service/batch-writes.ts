@@ -18,6 +18,7 @@ import { Reply } from './reply.ts'
 import type { Service } from './service.ts'
 import {
   hasGets,
+  keyCountOf,
   reserveOrWait,
   responseOfTransaction,
   type TransactionResponse,
@@ -28,7 +29,7 @@ export type WriteResponse = Response | TransactionResponse
 
 type BatchWritesOptions = {
   readonly idempotency: BatchIdempotency | undefined
-  /** If true, a write that the client will retry also fails the later writes that overlap it. */
+  /** If true, or in a session, a write that the client will retry also fails the later writes of its keys. */
   readonly isOrdered: boolean
   readonly openReservation: () => Reservation
   /** Returns the batch's permit after this node has caught up with the leader. */
@@ -159,9 +160,10 @@ export class BatchWrites {
     const writes = checkedWrites.filter((write) => this.#acceptOrFail(write))
     if (writes.length === 0) return
     const { deadline, trace } = this.#permit
+    const keyCount = writes.reduce((sum, { command }) => sum + keyCountOf(command), 0)
     const results = await this.#service.writes.executeCommands(
       writes.map(({ command }) => command),
-      { deadline, signal, trace, isOrdered: this.#options.isOrdered },
+      { deadline, signal, trace, keyCount, isOrdered: this.#options.isOrdered },
     )
     writes.forEach((write, at) => {
       this.#respond(write, results[at])
@@ -206,7 +208,8 @@ export class BatchWrites {
   }
 
   #fail(item: BatchItem, error: TrivetError, result?: CommandResult): void {
-    if (this.#options.isOrdered) this.#refusedKeys.add(keysOfItem(item), error)
+    const { isOrdered, idempotency } = this.#options
+    if (isOrdered || idempotency?.type === 'session') this.#refusedKeys.add(keysOfItem(item), error)
     this.#options.onResponse(item, error, result)
   }
 }

@@ -102,7 +102,7 @@ class BatchExecution {
     const localReadPermit = await this.#authorizeLocalReads(items)
     const writes = new BatchWrites(this.#service, this.#permit, {
       idempotency,
-      isOrdered: isOrdered || idempotency?.type === 'session',
+      isOrdered,
       openReservation,
       permitAfterBarrier: () => this.#authorizeAfterBarrier(),
       onResponse: (item, response, result) => this.#recordWrite(item, response, result),

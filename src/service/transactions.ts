@@ -192,10 +192,17 @@ export class Transactions extends ServicePart {
     command: TransactionCommand,
     options: TransactionOptions,
   ): Promise<CommandResult> {
-    const waitWithoutSignal = { deadline: permit.deadline, trace: permit.trace }
+    const waitWithoutSignal = {
+      deadline: permit.deadline,
+      trace: permit.trace,
+      keyCount: keyCountOf(command),
+    }
     const reservation = hasGets(command) ? options.openReservation?.() : undefined
     if (reservation === undefined)
-      return this.node.execute(command, options.waitsAfterDisconnect ? waitWithoutSignal : permit)
+      return this.node.execute(command, {
+        ...waitWithoutSignal,
+        signal: options.waitsAfterDisconnect ? undefined : permit.signal,
+      })
     for (;;) {
       const [bytes = 0] = await this.estimateGetBytes(permit, [command])
       if (await reserveOrWait(reservation, bytes, permit)) break
@@ -250,6 +257,13 @@ export class Transactions extends ServicePart {
     }
     return totalValueBytes
   }
+}
+
+/** The most keys that a command reads or writes. A range counts as one. */
+export function keyCountOf(command: DataCommand): number {
+  return command.type === 'transaction'
+    ? command.if.length + Math.max(command.then.length, command.else.length)
+    : 1
 }
 
 export function hasGets(command: DataCommand): boolean {

@@ -10,6 +10,7 @@ import { rangesOf, resolvePurgeTarget } from './apply/fetch.ts'
 import type { ReadAhead } from './apply/read-ahead.ts'
 import { readRows, readRowsSync } from './apply/record-fetch.ts'
 import { locateKey } from './apply/steps.ts'
+import { commandTypeOf, hasOperation } from './commands/commands.ts'
 import type { StateLevel } from './engine/level.ts'
 import type { Overlay, RowLocation } from './engine/overlay.ts'
 import { pagesUnderLock } from './engine/pages.ts'
@@ -60,7 +61,6 @@ type TokenChange = CommandOf<'updateToken' | 'rotateToken' | 'revokeToken'>
 
 const potentiallyExpensiveTypes: ReadonlySet<Command['type'] | undefined> = new Set<Command['type']>([
   'deleteRange',
-  'transaction',
   'purgeHistory',
   'revokeLease',
   'updateToken',
@@ -68,9 +68,12 @@ const potentiallyExpensiveTypes: ReadonlySet<Command['type'] | undefined> = new 
   'revokeToken',
 ])
 
-/** Whether the work of a command of this type can far exceed its size. */
-export function mayBeExpensive(type: Command['type'] | undefined): boolean {
-  return potentiallyExpensiveTypes.has(type)
+/** Whether the work of an encoded command can far exceed its size. */
+export function mayBeExpensive(bytes: Uint8Array): boolean {
+  const type = commandTypeOf(bytes)
+  return type === 'transaction'
+    ? hasOperation(bytes, ['get', 'touch', 'deletePrefix'])
+    : potentiallyExpensiveTypes.has(type)
 }
 
 /**

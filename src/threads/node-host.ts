@@ -14,7 +14,7 @@ import type {
   StaleReadLimits,
   WatchQuery,
 } from '../node/node-api.ts'
-import { reportOf } from '../node/node-api.ts'
+import { reportOf, type WaitOptions } from '../node/node-api.ts'
 import type { AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
@@ -229,13 +229,9 @@ export class NodeHost {
         {
           commands,
           epochDeadline,
-          trace,
-          isOrdered,
-        }: DeadlineParam & {
-          commands: (Uint8Array | ErrorMessage)[]
-          trace: string | undefined
-          isOrdered?: boolean | undefined
-        },
+          ...options
+        }: DeadlineParam &
+          Omit<WaitOptions, 'deadline' | 'signal'> & { commands: (Uint8Array | ErrorMessage)[] },
         id: number,
       ) =>
         // Take the commands out of the request object (`splice`). The request lives until the call ends, and
@@ -243,8 +239,7 @@ export class NodeHost {
         node
           .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
             deadline: deadlineOf(epochDeadline),
-            trace,
-            isOrdered,
+            ...options,
           })
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),

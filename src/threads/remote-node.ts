@@ -246,12 +246,18 @@ export class RemoteNode implements NodeApi {
    */
   executeMany(
     commands: readonly Command[],
-    { deadline, signal, trace, isOrdered }: WaitOptions,
+    { deadline, signal, trace, isOrdered, keyCount }: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
     const encodedCommands = encodeEach(commands, this.commandVersion).map((bytes) =>
       bytes instanceof Uint8Array ? bytes : errorMessageOf(bytes),
     )
-    const params = { commands: encodedCommands, epochDeadline: epochTimeOf(deadline), trace, isOrdered }
+    const params = {
+      commands: encodedCommands,
+      epochDeadline: epochTimeOf(deadline),
+      trace,
+      isOrdered,
+      keyCount,
+    }
     return this.#nodeThread.call('execute', params, signal).then((message) => {
       if (message.totalItemCount === undefined) return resultsOf(message)
       const values = requireAllItems(message).values()

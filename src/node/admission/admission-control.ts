@@ -1,16 +1,21 @@
 // Admission control: decides when a client's commands are proposed to the log. An expensive command, such as
-// a range delete, waits in the admission queue. Later writes of the same session to the same keys wait behind
-// that command. All other commands are proposed at once (`safety.md`, rule 22).
+// a range delete, waits in the admission queue. A call with many keys waits for room in the bulk window. Later
+// writes of the same session to the same keys wait behind both. All other commands are proposed at once
+// (`safety.md`, rule 22).
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
+import { mayBeExpensive } from '../../store/command-costs.ts'
 import { supports } from '../../store/model/features.ts'
 import type { RowNameRange } from '../../store/rows/tombstone.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { maxPrefetchedRanges } from '../model/peer-messages.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
 import type { PeerRequest } from '../transport.ts'
-import { AdmissionQueue, type ExpensiveCommand } from './admission-queue.ts'
+import { RefusedCommands } from '../writes/call-order.ts'
+import { type CommandResults, type EncodedCommands, failAll, failureOf } from '../writes/calls.ts'
+import { AdmissionQueue, type ExpensiveCommand, overloadedError } from './admission-queue.ts'
+import { BulkWindow } from './bulk-window.ts'
 import { SessionOrder } from './session-order.ts'
 
 /**
@@ -20,10 +25,11 @@ import { SessionOrder } from './session-order.ts'
  */
 const maxWaitAfterUnknownOutcomeMs = 10_000
 
-/** The encoded commands of one call. A command that could not be encoded is represented by its error. */
-export type EncodedCommands = readonly (Uint8Array | TrivetError)[]
+/** Of a call's commands that read values, only this many can count as cheap, because their work adds up. */
+const maxCheapCommandsPerCall = 15
 
-export type CommandResults = readonly SettledResult<CommandResult>[]
+/** An expensive command, and its position in its call. */
+type ExpensivePart = ExpensiveCommand & { readonly position: number }
 
 type AdmissionControlOptions = {
   /** The most commands, and the most bytes, that may wait in the `AdmissionQueue`. */
@@ -48,6 +54,7 @@ type AdmissionControlOptions = {
 export class AdmissionControl {
   readonly #options: AdmissionControlOptions
   readonly #queue: AdmissionQueue
+  readonly #window: BulkWindow
   readonly #sessionOrder: SessionOrder
   #closeError: TrivetError | undefined
 
@@ -62,36 +69,56 @@ export class AdmissionControl {
       waitUntilApplied: () => this.#waitUntilApplied(),
       clock,
     })
+    this.#window = new BulkWindow({
+      maxBytes: 2 * maxBytes,
+      waitUntilApplied: () => this.#waitUntilApplied(),
+      clock,
+    })
     this.#sessionOrder = new SessionOrder(clock)
   }
 
-  /** The number of expensive commands that are not proposed yet. */
+  /** The number of calls that wait for admission. */
   get waitingCount(): number {
-    return this.#queue.waitingCount
+    return this.#queue.waitingCount + this.#window.waitingCount
   }
 
   /**
    * Proposes the commands of one call as soon as they may enter the log. Settles like `NodeApi.executeMany`.
    */
   execute(commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
-    // Only a call with a single command can be expensive. Calls with several commands contain only plain
-    // writes, whose work is proportional to their size.
-    const onlyCommand = commands.length === 1 ? commands[0] : undefined
-    const expensiveCommand = onlyCommand instanceof Uint8Array ? this.#queue.classify(onlyCommand) : undefined
-    if (expensiveCommand === undefined && !this.#sessionOrder.hasEarlierCallInSession(commands))
-      return this.#options.propose(commands, options)
-    return this.#executeInOrder(commands, expensiveCommand, options)
+    const expensiveParts = this.#expensivePartsOf(commands)
+    if (
+      expensiveParts.length > 0 ||
+      this.#window.mustWait(options) ||
+      this.#sessionOrder.hasEarlierCallInSession(commands)
+    )
+      return this.#executeInOrder(commands, expensiveParts, options)
+    return this.#window.run(commands, options, () => this.#options.propose(commands, options))
+  }
+
+  #expensivePartsOf(commands: EncodedCommands): readonly ExpensivePart[] {
+    const parts: ExpensivePart[] = []
+    let candidateCount = 0
+    for (let position = 0; position < commands.length; position++) {
+      const bytes = commands[position]
+      if (!(bytes instanceof Uint8Array) || !mayBeExpensive(bytes)) continue
+      const command = this.#queue.classify(bytes, ++candidateCount <= maxCheapCommandsPerCall)
+      if (command !== undefined) parts.push({ ...command, position })
+    }
+    return parts
   }
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
     this.#queue.tick(now)
+    this.#window.tick(now)
   }
 
   /** Refuses all commands that are not proposed yet. */
   close(error: TrivetError): void {
     this.#closeError = error
     this.#queue.close(error)
+    this.#window.close(error)
   }
 
   /**
@@ -100,25 +127,82 @@ export class AdmissionControl {
    */
   async #executeInOrder(
     commands: EncodedCommands,
-    expensiveCommand: ExpensiveCommand | undefined,
+    expensiveParts: readonly ExpensivePart[],
     options: WaitOptions,
   ): Promise<CommandResults> {
-    const queuePosition = this.#sessionOrder.enter(commands, options)
-    const propose = (): Promise<CommandResults> => {
-      queuePosition?.leave()
-      return this.#options.propose(commands, options)
-    }
+    // A client that orders its batches sends no write while an overlapping write of another request is open.
+    const queuePosition = options.isOrdered === true ? undefined : this.#sessionOrder.enter(commands, options)
     try {
       if (queuePosition?.earlierCallsDone !== undefined) await queuePosition.earlierCallsDone
-      if (this.#closeError !== undefined) throw this.#closeError
     } catch (error) {
       queuePosition?.leave()
       if (!(error instanceof TrivetError) || options.signal?.aborted === true) throw error
-      return commands.map((command) => ({ error: command instanceof Uint8Array ? error : command }))
+      return failAll(commands, error)
     }
-    if (expensiveCommand === undefined) return propose()
-    this.#options.onEnqueue()
-    return this.#queue.add(expensiveCommand, propose, options).finally(queuePosition?.leave)
+    return this.#admitInSlices(commands, expensiveParts, options, () => queuePosition?.leave()).finally(
+      queuePosition?.leave,
+    )
+  }
+
+  /**
+   * Admits and proposes a call. Usually that takes one slice. If the expensive commands exceed the limit on
+   * work together, each further slice is admitted when the slice before it has its results. A command that is
+   * not admitted fails only the later commands that overlap it.
+   */
+  async #admitInSlices(
+    allCommands: EncodedCommands,
+    expensiveParts: readonly ExpensivePart[],
+    options: WaitOptions,
+    onLastProposal: () => void,
+  ): Promise<CommandResults> {
+    const { clock, onEnqueue, propose } = this.#options
+    const halfTime = (clock.monotonic() + options.deadline) / 2
+    const results: SettledResult<CommandResult>[] = []
+    const refusals = new Map<number, TrivetError | undefined>()
+    let commands = allCommands
+    const proposeUpTo = async (end = commands.length): Promise<CommandResults> => {
+      const slice = commands.slice(results.length, end)
+      const keyCount = Math.ceil(
+        ((options.keyCount ?? 0) * slice.filter((bytes) => bytes instanceof Uint8Array).length) /
+          commands.length,
+      )
+      const sliceResults = await this.#window.run(slice, { ...options, keyCount }, () => {
+        if (end === commands.length) onLastProposal()
+        return propose(slice, options)
+      })
+      results.push(...sliceResults)
+      return sliceResults
+    }
+    while (this.#closeError === undefined) {
+      const start = results.length
+      const parts = expensiveParts.filter(
+        ({ position }) => position >= start && commands[position] instanceof Uint8Array,
+      )
+      const [firstPart, ...laterParts] = parts
+      onEnqueue()
+      if (firstPart === undefined) await proposeUpTo()
+      else if (commands !== allCommands && clock.monotonic() > halfTime) {
+        const error = overloadedError()
+        for (const { position } of parts) refusals.set(position, error)
+      } else {
+        const command = { ...firstPart, laterCommands: laterParts.map(({ bytes }) => bytes) }
+        const admission = await this.#queue.add(
+          command,
+          (count) => proposeUpTo(parts[count]?.position),
+          options,
+        )
+        if (results.length === start)
+          for (const [at, { position }] of parts.entries()) refusals.set(position, failureOf(admission[at]))
+      }
+      if (results.length === commands.length) return results
+      const refused = new RefusedCommands(options)
+      commands = allCommands.map((bytes, at) =>
+        bytes instanceof Uint8Array
+          ? (refused.errorOf(bytes, refusals.get(at) ?? failureOf(results[at])) ?? bytes)
+          : bytes,
+      )
+    }
+    return [...results, ...failAll(commands.slice(results.length), this.#closeError)]
   }
 
   /**

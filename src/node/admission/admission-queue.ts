@@ -14,18 +14,17 @@ import {
   mayBeExpensive,
   unknownCost,
 } from '../../store/command-costs.ts'
-import { commandTypeOf, decodeCommand } from '../../store/commands/commands.ts'
+import { decodeCommand } from '../../store/commands/commands.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
-import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
+import type { WaitOptions } from '../node-api.ts'
+import { type CommandResults, failAll, isOutcomeUnknown } from '../writes/calls.ts'
 
 type AdmissionState = {
   readonly catalog: Pick<StateMachine['catalog'], 'token'>
   readonly costs: Pick<CommandCosts, 'isCheap' | 'measure' | 'isShortOfTombstones'>
 }
-
-type CommandResults = readonly SettledResult<CommandResult>[]
 
 type AdmissionQueueOptions = {
   /**
@@ -55,6 +54,8 @@ type AdmissionQueueOptions = {
  */
 export type ExpensiveCommand = {
   readonly bytes: Uint8Array
+  /** The next expensive commands of the same call. As many as fit into the limit are admitted with it. */
+  readonly laterCommands?: readonly Uint8Array[]
   readonly teamLaneName: string
   /**
    * The logged-in user (subject) that sent the command, if its login rule limits each user to a `share` of
@@ -82,13 +83,17 @@ type TeamLane = {
 
 type QueuedCommand = {
   teamLane: TeamLane
-  readonly bytes: Uint8Array
+  /** The command, and the later expensive commands of its call. `bytes` is their total size. */
+  readonly commands: readonly Uint8Array[]
+  readonly bytes: number
+  /** How many of `commands` are admitted together. `cost` is the sum for these. */
+  admittedCount: number
   /**
    * The logged-in user that sent the command. Undefined for other tokens, and for a command that waits in the
    * overflow lane behind that user's earlier command.
    */
   readonly loginSubject: string | undefined
-  readonly propose: () => Promise<CommandResults>
+  readonly propose: (admittedCount: number) => Promise<CommandResults>
   readonly waiter: Waiter<CommandResults>
   readonly arrivedAt: number
   /** The monotonic time at which the command is refused if it has not been proposed. */
@@ -169,29 +174,31 @@ export class AdmissionQueue {
 
   /**
    * Decides whether a command is expensive, and if so, in which lane of the queue it waits. Returns undefined
-   * for a cheap command, which needs no admission.
+   * for a cheap command, which needs no admission. With `mayBeCheap` false,
+   * even a small cost needs admission.
    */
-  classify(bytes: Uint8Array): ExpensiveCommand | undefined {
+  classify(bytes: Uint8Array, mayBeCheap = true): ExpensiveCommand | undefined {
     const state = this.#options.machine()
-    if (state === undefined || !mayBeExpensive(commandTypeOf(bytes))) return undefined
+    if (state === undefined || !mayBeExpensive(bytes)) return undefined
     const command = decodeCommand(bytes)
     const token = 'token' in command ? state.catalog.token(command.token) : undefined
     // A command with an unknown token is cheap, because apply refuses it without reading any rows.
-    if (token === undefined || state.costs.isCheap(command)) return undefined
+    if (token === undefined || (mayBeCheap && state.costs.isCheap(command))) return undefined
     const loginSubject = token.share === undefined ? undefined : token.name
     return { bytes, teamLaneName: `${command.type} of ${teamOf(token)}`, loginSubject }
   }
 
   /**
-   * Queues a command, calls `propose` when it is admitted, and settles with that result. The result is
-   * `overloaded` if the command cannot be admitted in time.
+   * Queues a command, calls `propose` when it is admitted, and settles with that result. If the command cannot
+   * be admitted in time, there is one `overloaded` for it, and one for each later command that is refused too.
    */
   add(
     command: ExpensiveCommand,
     propose: QueuedCommand['propose'],
     wait: WaitOptions,
   ): Promise<CommandResults> {
-    const { bytes } = command
+    const commands = [command.bytes, ...(command.laterCommands ?? [])]
+    const bytes = commands.reduce((sum, { length }) => sum + length, 0)
     const userHasQueuedCommand =
       command.loginSubject !== undefined && this.#usersQueuedInMainLane.has(command.loginSubject)
     const loginSubject = userHasQueuedCommand ? undefined : command.loginSubject
@@ -208,13 +215,15 @@ export class AdmissionQueue {
       oldestCommand !== undefined &&
       (arrivedAt - oldestCommand.arrivedAt > maxWaitMs / 2 || this.#isFull(bytes, userHasQueuedCommand))
     )
-      return Promise.resolve([{ error: overloadedError() }])
+      return Promise.resolve(failAll(commands, overloadedError()))
     const waiter = new Waiter<CommandResults>(wait, () => this.#remove(queuedCommand))
     if (waiter.isSettled) return waiter.promise
     const refuseAt = arrivedAt + maxWaitMs
     const queuedCommand: QueuedCommand = {
       teamLane,
+      commands,
       bytes,
+      admittedCount: 0,
       loginSubject,
       propose,
       waiter,
@@ -226,7 +235,7 @@ export class AdmissionQueue {
     teamLane.waitingCommands.add(queuedCommand)
     this.#unproposedCommands.add(queuedCommand)
     if (loginSubject !== undefined) this.#usersQueuedInMainLane.add(loginSubject)
-    this.#unproposedBytes += bytes.length
+    this.#unproposedBytes += bytes
     this.#deadlines.add(refuseAt)
     this.#advanceLane(teamLane)
     return waiter.promise
@@ -273,25 +282,25 @@ export class AdmissionQueue {
    * Whether the queue is full. The further commands of users who already have a waiting command may fill only
    * half of the queue, so that other users still find space.
    */
-  #isFull(bytes: Uint8Array, userHasQueuedCommand: boolean): boolean {
+  #isFull(bytes: number, userHasQueuedCommand: boolean): boolean {
     const { maxWaiting, maxBytes } = this.#options
     const usableQueueFraction = userHasQueuedCommand ? 0.5 : 1
     return (
       this.#unproposedCommands.size >= usableQueueFraction * maxWaiting ||
-      this.#unproposedBytes + bytes.length > usableQueueFraction * maxBytes
+      this.#unproposedBytes + bytes > usableQueueFraction * maxBytes
     )
   }
 
-  #refuse(queuedCommand: QueuedCommand, error: TrivetError): void {
+  #refuse(queuedCommand: QueuedCommand, error: TrivetError, count = queuedCommand.commands.length): void {
     this.#remove(queuedCommand)
-    queuedCommand.waiter.resolve([{ error }])
+    queuedCommand.waiter.resolve(failAll(queuedCommand.commands.slice(0, count), error))
   }
 
   #remove(queuedCommand: QueuedCommand): void {
     if (!this.#unproposedCommands.delete(queuedCommand)) return
     if (queuedCommand.loginSubject !== undefined)
       this.#usersQueuedInMainLane.delete(queuedCommand.loginSubject)
-    this.#unproposedBytes -= queuedCommand.bytes.length
+    this.#unproposedBytes -= queuedCommand.bytes
     queuedCommand.teamLane.waitingCommands.delete(queuedCommand)
     this.#forgetIfIdle(queuedCommand.teamLane)
   }
@@ -318,7 +327,9 @@ export class AdmissionQueue {
       }
       if (cost.largeDeletedRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
         if (teamLane.name.startsWith(tombstoneWaitLanePrefix)) return
-        this.#moveToTombstoneWaitLane(queuedCommand)
+        // The small deletes of the same call must not wait for garbage collection.
+        if (queuedCommand.commands.length > 1) this.#refuse(queuedCommand, overloadedError(), 1)
+        else this.#moveToTombstoneWaitLane(queuedCommand)
       } else if (
         this.#workCountedAgainstLimit < admissionWorkLimit ||
         teamLane.admittedWork + cost.work <= guaranteedWorkPerLane
@@ -359,8 +370,7 @@ export class AdmissionQueue {
     const { teamLane } = queuedCommand
     teamLane.isMeasuringCost = true
     try {
-      queuedCommand.cost =
-        (await this.#options.machine()?.costs.measure(decodeCommand(queuedCommand.bytes))) ?? unknownCost
+      queuedCommand.cost = await this.#sumCosts(queuedCommand)
     } catch (error) {
       this.#remove(queuedCommand)
       queuedCommand.waiter.reject(error)
@@ -368,6 +378,21 @@ export class AdmissionQueue {
     teamLane.isMeasuringCost = false
     this.#advanceLane(teamLane)
     this.#forgetIfIdle(teamLane)
+  }
+
+  /** Adds up the costs of a call's first commands, until they reach the limit. A large delete goes alone. */
+  async #sumCosts(queuedCommand: QueuedCommand): Promise<CommandCost> {
+    let work = 0
+    for (const bytes of queuedCommand.commands) {
+      const cost = (await this.#options.machine()?.costs.measure(decodeCommand(bytes))) ?? unknownCost
+      const isLargeDelete = cost.largeDeletedRanges.length > 0
+      if (isLargeDelete && queuedCommand.admittedCount > 0) break
+      queuedCommand.admittedCount++
+      if (isLargeDelete) return cost
+      work += cost.work
+      if (work >= admissionWorkLimit || queuedCommand.waiter.isSettled) break
+    }
+    return { work, largeDeletedRanges: [] }
   }
 
   /**
@@ -408,7 +433,7 @@ export class AdmissionQueue {
   async #propose(queuedCommand: QueuedCommand): Promise<void> {
     this.#remove(queuedCommand)
     try {
-      const results = await queuedCommand.propose()
+      const results = await queuedCommand.propose(queuedCommand.admittedCount)
       queuedCommand.waiter.resolve(results)
       if (!results.some(isOutcomeUnknown)) return
     } catch (error) {
@@ -420,11 +445,7 @@ export class AdmissionQueue {
   }
 }
 
-function isOutcomeUnknown(result: CommandResults[number]): boolean {
-  return 'error' in result && result.error instanceof TrivetError && result.error.code === 'outcome-unknown'
-}
-
-function overloadedError(): TrivetError {
+export function overloadedError(): TrivetError {
   return new TrivetError(
     'overloaded',
     'This node is busy with other large requests, so this one has no effect: try again in a few seconds',

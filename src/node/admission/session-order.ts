@@ -9,17 +9,13 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { countWhile } from '../../runtime/binary-search.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { decodeCommand } from '../../store/commands/commands.ts'
-import type { Command, CommandOf, Operation } from '../../store/model/commands.ts'
+import type { Command, Operation } from '../../store/model/commands.ts'
 import { formatLimits } from '../../store/model/limits.ts'
+import { keysNamedBy } from '../../store/model/overlap.ts'
 import { type RowNameRange, unionOfRanges } from '../../store/rows/tombstone.ts'
 import { withDeadline } from '../model/waiters.ts'
 import type { WaitOptions } from '../node-api.ts'
-
-/**
- * The encoded commands of one call, which share a token and a session. A command that could not be encoded is
- * represented by its error.
- */
-type EncodedCommands = readonly (Uint8Array | TrivetError)[]
+import type { EncodedCommands } from '../writes/calls.ts'
 
 /** A call (the commands that a client has submitted together) that is not proposed yet. */
 type UnproposedCall = {
@@ -35,8 +31,6 @@ type UnproposedCall = {
   readonly onlyDeletesRanges: boolean
   readonly leftQueue: Promise<void>
 }
-
-type DeletedRange = Pick<CommandOf<'deleteRange'>, 'store' | 'prefix' | 'start' | 'end'>
 
 type SessionQueue = { readonly calls: Set<UnproposedCall>; writtenRangeCount: number }
 
@@ -125,19 +119,9 @@ function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'leftQ
   let onlyDeletesRanges = true
   for (const bytes of commands) {
     for (const operation of bytes instanceof Uint8Array ? operationsOf(decodeCommand(bytes)) : []) {
-      if ('prefix' in operation) {
-        const range = rangeOf(operation)
-        if (range.from < range.to) writtenRanges.push(range)
-      } else if (
-        'key' in operation &&
-        operation.type !== 'get' &&
-        operation.type !== 'head' &&
-        operation.type !== 'exists'
-      ) {
-        const from = storeKeyOf(operation.store, operation.key)
-        writtenRanges.push({ from, to: `${from}\0` })
-        onlyDeletesRanges = false
-      }
+      if (operation.type === 'get' || operation.type === 'head' || operation.type === 'exists') continue
+      writtenRanges.push(...keysNamedBy(operation))
+      onlyDeletesRanges &&= !('key' in operation)
     }
   }
   return { writtenRanges: unionOfRanges(writtenRanges), onlyDeletesRanges }
@@ -145,19 +129,6 @@ function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'leftQ
 
 function operationsOf(command: Command): readonly (Command | Operation)[] {
   return command.type === 'transaction' ? [...command.then, ...command.else] : [command]
-}
-
-function rangeOf({ store, prefix, start, end }: DeletedRange): RowNameRange {
-  let firstRowName = storeKeyOf(store, prefix)
-  // Keys are compared as Latin-1 strings, so the character U+0100 sorts after every key that has the prefix.
-  let rowNameLimit = `${firstRowName}\u0100`
-  if (start !== undefined && storeKeyOf(store, start) > firstRowName) firstRowName = storeKeyOf(store, start)
-  if (end !== undefined && storeKeyOf(store, end) < rowNameLimit) rowNameLimit = storeKeyOf(store, end)
-  return { from: firstRowName, to: rowNameLimit }
-}
-
-function storeKeyOf(store: string, key: Uint8Array): string {
-  return `${store}\n${Buffer.from(key).toString('latin1')}`
 }
 
 function mustKeepOrder(earlier: UnproposedCall, later: UnproposedCall): boolean {

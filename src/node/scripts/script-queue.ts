@@ -20,9 +20,10 @@ import {
   decodeCommand,
   encodeCommand,
   isEvaluateCommand,
+  isMultiKeyWrite,
 } from '../../store/commands/commands.ts'
 import { encodeValidated } from '../../store/commands/validation.ts'
-import type { CommandBatch, NumberedCommand } from '../../store/model/commands.ts'
+import type { Command, CommandBatch, NumberedCommand } from '../../store/model/commands.ts'
 import { featureVersions } from '../../store/model/features.ts'
 import {
   type KeyLockRequest,
@@ -30,6 +31,7 @@ import {
   mayBeKeyLock,
   noOpForAcceptedKeyLock,
 } from '../../store/model/key-locks.ts'
+import { keysNamedBy, MarkedKeys } from '../../store/model/overlap.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
 import type { EncodedWriteSet, ScriptEvaluationStarter, WrittenLockNames } from '../node-api.ts'
 import { ScriptGrouper } from './script-groups.ts'
@@ -78,6 +80,18 @@ type QueuedCommand = NumberedCommand & { readonly origin: CommandOrigin; readonl
 type QueuedWrites = WrittenLockNames & {
   readonly commands: QueuedCommand[]
   readonly onApplied?: () => void
+  /** Set while these writes wait for a script, if later writes of their batch may wait for them. */
+  deferredBatch?: DeferredBatch | undefined
+}
+
+/**
+ * The writes of one batch that wait. `laterWrites` overlap an earlier write that waits, and must not overtake
+ * it (rule 16). They enter the log when no write of the batch waits for a script any more.
+ */
+type DeferredBatch = {
+  readonly keys: MarkedKeys
+  readonly laterWrites: QueuedWrites[]
+  lockedOutCount: number
 }
 
 type Script = {
@@ -213,9 +227,13 @@ export class ScriptQueue {
     if (hasScript) this.#keyTrackingEndsAt = now + keyTrackingAfterScriptMs
     for (const batch of batches) {
       const origin = this.#originOf(batch)
+      // Writes of single keys keep their order anyway, because those of one key wait for the same script.
+      const deferredBatch = batch.commands.some(({ bytes }) => isMultiKeyWrite(bytes))
+        ? { keys: new MarkedKeys(), laterWrites: [], lockedOutCount: 0 }
+        : undefined
       for (const { number, bytes } of batch.commands) {
         if (!origin.queuedNumbers.has(number))
-          this.#add({ origin, number, bytes, arrivalBytes: bytes.length })
+          this.#add({ origin, number, bytes, arrivalBytes: bytes.length }, deferredBatch)
       }
     }
     return true
@@ -365,7 +383,7 @@ export class ScriptQueue {
     return origin
   }
 
-  #add(queuedCommand: QueuedCommand): void {
+  #add(queuedCommand: QueuedCommand, deferredBatch: DeferredBatch | undefined): void {
     queuedCommand.origin.queuedNumbers.add(queuedCommand.number)
     this.#queuedBytes += queuedCommand.arrivalBytes
     this.#maxCommandVersion = Math.max(
@@ -379,9 +397,7 @@ export class ScriptQueue {
       return
     }
     if (command.type !== 'evaluate' && command.type !== 'hold') {
-      const { lockNames, keyHashes } = lockNamesWrittenBy(command)
-      const writes = { commands: [queuedCommand], lockNames, keyHashes }
-      this.#queueWrites(writes, this.#possiblyLockedNames(writes))
+      this.#addWrite(queuedCommand, command, deferredBatch)
       return
     }
     const lockNameOfStore = storeLockName(command.store, command.token)
@@ -400,6 +416,19 @@ export class ScriptQueue {
     this.#scripts.add(script)
     this.#lockKeys(script)
     this.#shouldCheckWaitingScripts = true
+  }
+
+  #addWrite(queuedCommand: QueuedCommand, command: Command, batch: DeferredBatch | undefined): void {
+    const writes: QueuedWrites = { commands: [queuedCommand], ...lockNamesWrittenBy(command) }
+    if (batch !== undefined && batch.lockedOutCount > 0 && batch.keys.overlaps(keysNamedBy(command)))
+      batch.laterWrites.push(writes)
+    else {
+      this.#queueWrites(writes, this.#possiblyLockedNames(writes))
+      if (batch === undefined || this.#readyWrites.has(writes)) return
+      writes.deferredBatch = batch
+      batch.lockedOutCount++
+    }
+    batch.keys.add(keysNamedBy(command))
   }
 
   #acceptRelease(
@@ -484,6 +513,10 @@ export class ScriptQueue {
     this.#readyWrites.add(writes)
     if (writes.keyHashes.length > 0) this.#unappliedWritesTrackedByHash.add(writes)
     for (const name of writes.lockNames) this.#unappliedWritesByName.set(name, writes)
+    const { deferredBatch } = writes
+    writes.deferredBatch = undefined
+    if (deferredBatch === undefined || --deferredBatch.lockedOutCount > 0) return
+    for (const laterWrites of deferredBatch.laterWrites.splice(0)) this.#queueWrites(laterWrites, [])
   }
 
   #lockKeys(script: Script): void {

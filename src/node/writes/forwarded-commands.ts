@@ -6,6 +6,7 @@ import type { MemberId } from '../../raft/types.ts'
 import { canGrowState, commandVersionOf } from '../../store/commands/commands.ts'
 import { decodeValidated } from '../../store/commands/validation.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
+import { keysNamedBy, MarkedKeys } from '../../store/model/overlap.ts'
 import type { LoggedCommands } from './logged-commands.ts'
 import type { AttemptRefusal, ForwardAttempt } from './pending-proposals.ts'
 
@@ -72,7 +73,7 @@ export class ForwardedCommands {
       this.#answerInquiry({ from, attempt, batch }, leaderState)
       return
     }
-    const refusalCodes = batch.commands.map(({ bytes }) => refusalCodeOf(bytes, leaderState))
+    const refusalCodes = refusalCodesOf(batch, leaderState)
     const commandsWithCode = (code: ErrorCode | undefined) =>
       batch.commands.filter((_, at) => refusalCodes[at] === code)
     for (const code of new Set(refusalCodes)) {
@@ -166,15 +167,36 @@ export function batchBytes(batch: CommandBatch): number {
 }
 
 /**
- * The error code with which a leader refuses a command, or undefined if it accepts it. The caller checks the
- * queue's capacity separately.
+ * For each command, the error code with which a leader refuses it, or undefined if it accepts it. The caller
+ * checks the queue's capacity separately.
+ *
+ * A command must not overtake a refused command that it overlaps, because that command may be sent again
+ * (`safety.md`, rule 16). It gets `no-leader`, which makes a node of any version keep it for a later message.
+ * Only that node knows whether the two commands belong to one call.
  */
-function refusalCodeOf(
-  bytes: Uint8Array,
+function refusalCodesOf(
+  { commands }: CommandBatch,
   { maxCommandVersion, areDisksFull }: LeaderState,
-): ErrorCode | undefined {
-  if ((commandVersionOf(bytes) ?? 0) > maxCommandVersion) return 'not-ready'
-  const command = decodeValidated(bytes)
-  if (command instanceof TrivetError) return command.code
-  return areDisksFull && canGrowState(command) ? 'storage-full' : undefined
+): readonly (ErrorCode | undefined)[] {
+  const refusedKeys = new MarkedKeys()
+  let hasRefusedUnknownKeys = false
+  return commands.map(({ bytes }) => {
+    const isTooNew = (commandVersionOf(bytes) ?? 0) > maxCommandVersion
+    const command = decodeValidated(bytes)
+    if (command instanceof TrivetError) {
+      hasRefusedUnknownKeys ||= isTooNew
+      return isTooNew ? 'not-ready' : command.code
+    }
+    const ownCode = isTooNew
+      ? 'not-ready'
+      : areDisksFull && canGrowState(command)
+        ? 'storage-full'
+        : undefined
+    if (ownCode === undefined && refusedKeys.isEmpty && !hasRefusedUnknownKeys) return undefined
+    const keys = keysNamedBy(command)
+    const mayOverlap = hasRefusedUnknownKeys ? keys.length > 0 : refusedKeys.overlaps(keys)
+    if (ownCode === undefined && !mayOverlap) return undefined
+    refusedKeys.add(keys)
+    return ownCode ?? 'no-leader'
+  })
 }

@@ -12,8 +12,8 @@ import type { CommandBatch, NumberedCommand } from '../../store/model/commands.t
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
-import { type ExecuteCall, settleCommand } from './calls.ts'
-import { KeyOrder, RefusedKeys } from './key-order.ts'
+import { RefusedCommands, selectForOlderLeader } from './call-order.ts'
+import { type CommandResults, type EncodedCommands, failureOf } from './calls.ts'
 import type { TracedWrite } from './traced-writes.ts'
 
 export type PendingProposalsOptions = {
@@ -48,33 +48,49 @@ export type PendingProposalsOptions = {
 /** When a command was accepted from the client and when it was last sent, as times of `performance.now()`. */
 export type SendTimes = { readonly queuedAt: number; readonly sentAt: number }
 
-type PendingCommand = NumberedCommand & {
-  readonly call: ExecuteCall
-  /** The position of the command's result in `call.results`. */
-  readonly resultIndex: number
-  /**
-   * When the command was queued and sent. The commands of a batch share this object and the array `attempts`,
-   * so that each command allocates only one small object.
-   */
+/**
+ * The commands that a caller has submitted together. Those without a result are sent in one message, and only
+ * while none of them is in flight. So no command overtakes an earlier command that was lost.
+ */
+type PendingCall = {
+  readonly waiter: Waiter<CommandResults>
+  readonly results: SettledResult<CommandResult>[]
+  readonly commands: PendingCommand[]
+  readonly isOrdered: boolean | undefined
+  /** The `traceparent` of the first command, until it has been sent. */
+  trace: string | undefined
+  unansweredCount: number
+  unansweredBytes: number
+  inFlightCount: number
+  sendCount: number
   sendTimes: SendTimes
   /**
-   * - `queued`: the command waits to be sent.
-   * - `in-doubt`: it was sent, and the node will ask the leader about it.
+   * - `queued`: the call waits to be sent.
    * - `sent`: it was sent to a leader.
+   * - `in-doubt`: the node will ask the leader about the commands in flight.
    * - `deferred`: it was refused, for example by a node that does not lead. It is retried at the next tick,
    *   or once this node has applied the index `resendAfterIndex`.
-   * - `blocked`: it waits for an earlier command on its key.
    */
-  state: 'queued' | 'in-doubt' | 'sent' | 'deferred' | 'blocked' | 'answered'
-  hasWaitedForEarlierWriteOnKey: boolean
-  /** The number of the last message in which this node asked whether the leader has this command. */
+  state: 'queued' | 'sent' | 'in-doubt' | 'deferred' | 'answered'
+  /** The number of the last message in which this node asked whether the leader has the commands. */
   lastInquiryAttempt: number
   /**
-   * Set when the leader has reported that this command is not in its log after this index. The command may
-   * still be in an earlier entry. So this node first applies the log up to this index, and resends the
-   * command only if it was not there.
+   * The leader has reported that a command is not in its log after this index. The command may still be in
+   * an earlier entry. So this node first applies the log up to this index, and resends the command only if it
+   * was not there.
    */
-  resendAfterIndex: number | undefined
+  resendAfterIndex: number
+}
+
+type PendingCommand = {
+  number: number
+  readonly bytes: Uint8Array
+  readonly call: PendingCall
+  /** The position of the command's result in `call.results`. */
+  readonly resultIndex: number
+  isAnswered: boolean
+  /** Whether the command was sent, and the leader has not said that it lacks it. */
+  isInFlight: boolean
   /**
    * The numbers of the messages (attempts) that carried this command to a leader and were not refused. If
    * this list has any element, some leader's log may contain the command.
@@ -102,7 +118,7 @@ export type AttemptRefusal = {
   readonly after?: number | undefined
 }
 
-/** One message asks the leader about at most this many commands that have no outcome. */
+/** One message asks the leader about no further call once it names this many commands. */
 const maxCommandsPerInquiry = 10_000
 
 const noBytes = new Uint8Array(0)
@@ -121,17 +137,11 @@ export class PendingProposals {
   readonly #pendingByNumber = new TransientMap<number, PendingCommand>()
   /** The total size of the commands in `#pendingByNumber`, in bytes. */
   #unansweredBytes = 0
-  /** The commands in state `queued`, oldest first. */
-  #queue = new Set<PendingCommand>()
+  /** The calls in state `queued`, oldest first. */
+  #queue = new Set<PendingCall>()
   #queuedBytes = 0
-  /** The sent commands without an outcome, about which this node will ask the leader next. */
-  readonly #commandsInDoubt = new Set<PendingCommand>()
-  /** The `traceparent` of each traced command, by command number, until it has been sent. */
-  readonly #traces = new Map<number, string>()
-  /**
-   * The commands in state `deferred`. The list may also contain commands that have got their result since.
-   */
-  #deferredCommands: PendingCommand[] = []
+  readonly #callsInDoubt = new Set<PendingCall>()
+  readonly #deferredCalls = new Set<PendingCall>()
   #incarnation: number | undefined
   #lastNumber = 0
   #lastAttempt = 0
@@ -171,13 +181,21 @@ export class PendingProposals {
   /**
    * Changes the incarnation, the number that identifies this process in command ids. Commands that may be in
    * a log under the old number fail with `outcome-unknown`, because resending them under the new number could
-   * apply them twice.
+   * apply them twice. With `firstNumber`, the commands are numbered anew from there on.
    */
-  setIncarnation(incarnation: number | undefined): void {
+  setIncarnation(incarnation: number | undefined, firstNumber = 0): void {
     this.#incarnation = incarnation
     for (const pendingCommand of [...this.#pendingByNumber.values()]) {
       if (pendingCommand.attempts.length > 0)
         this.#deliverResult(pendingCommand, { error: noOutcomeError(pendingCommand, 'to this node') })
+    }
+    if (firstNumber <= this.#lastNumber) return
+    const waitingCommands = [...this.#pendingByNumber.values()]
+    this.#pendingByNumber.clear()
+    this.#lastNumber = firstNumber - 1
+    for (const pendingCommand of waitingCommands) {
+      pendingCommand.number = ++this.#lastNumber
+      this.#pendingByNumber.set(pendingCommand.number, pendingCommand)
     }
   }
 
@@ -191,59 +209,50 @@ export class PendingProposals {
    * Queues encoded commands in order, for a caller that waits for all of them. An error in `commands` stands
    * for a command that is already refused. Resolves and rejects like `NodeApi.executeMany`.
    */
-  addMany(
-    commands: readonly (Uint8Array | TrivetError)[],
-    options: WaitOptions,
-  ): Promise<readonly SettledResult<CommandResult>[]> {
-    const firstNumber = this.#lastNumber + 1
-    let lastNumber = this.#lastNumber
-    const waiter: ExecuteCall['waiter'] = new Waiter(options, () => {
-      for (const pendingCommand of this.#unansweredBetween(firstNumber, lastNumber))
-        this.#forget(pendingCommand)
+  addMany(commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
+    const waiter = new Waiter<CommandResults>(options, () => {
+      for (const pendingCommand of unansweredCommandsOf(call)) this.#forget(pendingCommand)
     })
-    if (commands.length === 0) waiter.resolve([])
     if (waiter.isSettled) return waiter.promise
-    const keyOrder =
-      commands.length > 1 ? new KeyOrder(() => this.#unansweredBetween(firstNumber, lastNumber)) : undefined
-    const call: ExecuteCall = {
+    const call: PendingCall = {
       waiter,
       results: new Array(commands.length),
-      missingResultCount: commands.length,
-      keyOrder,
+      commands: [],
+      isOrdered: options.isOrdered,
+      trace: options.trace,
+      unansweredCount: 0,
+      unansweredBytes: 0,
+      inFlightCount: 0,
+      sendCount: 0,
+      sendTimes: { queuedAt: this.#options.clock.monotonic(), sentAt: 0 },
+      state: 'queued',
+      lastInquiryAttempt: 0,
+      resendAfterIndex: 0,
     }
-    const sendTimes = { queuedAt: this.#options.clock.monotonic(), sentAt: 0 }
-    let refusedKeys: RefusedKeys | undefined
+    let refused: RefusedCommands | undefined
     for (let resultIndex = 0; resultIndex < commands.length; resultIndex++) {
       const bytes = commands[resultIndex] ?? noBytes
       let error = bytes instanceof Uint8Array ? this.#overloadError(bytes) : bytes
-      if (error !== undefined && keyOrder !== undefined) refusedKeys ??= new RefusedKeys()
-      if (refusedKeys !== undefined && bytes instanceof Uint8Array) error = refusedKeys.errorOf(bytes, error)
-      if (error !== undefined) settleCommand(call, resultIndex, { error })
-      else if (bytes instanceof Uint8Array) this.#accept(bytes, call, resultIndex, sendTimes)
+      if (error !== undefined && commands.length > 1) refused ??= new RefusedCommands(options)
+      if (refused !== undefined && bytes instanceof Uint8Array) error = refused.errorOf(bytes, error)
+      if (error !== undefined) call.results[resultIndex] = { error }
+      else if (bytes instanceof Uint8Array) this.#accept(bytes, call, resultIndex)
     }
-    lastNumber = this.#lastNumber
-    if (lastNumber < firstNumber) return waiter.promise
-    this.#deadlines.add(waiter.deadline)
-    // Of a call with several commands, only the first is traced.
-    if (options.trace !== undefined) this.#traces.set(firstNumber, options.trace)
+    if (call.unansweredCount === 0) waiter.resolve(call.results)
+    else {
+      this.#queue.add(call)
+      this.#deadlines.add(waiter.deadline)
+    }
     return waiter.promise
   }
 
-  *#unansweredBetween(firstNumber: number, lastNumber: number): Generator<PendingCommand> {
-    for (let number = firstNumber; number <= lastNumber; number++) {
-      const pendingCommand = this.#pendingByNumber.get(number)
-      if (pendingCommand !== undefined) yield pendingCommand
-    }
-  }
-
-  /** The traces of the commands in a batch. Each trace is returned only once. */
+  /** The traces of the calls in a batch. Each trace is returned only once. */
   *tracesOf({ incarnation, commands }: CommandBatch): Generator<TracedWrite> {
-    if (this.#traces.size === 0) return
     for (const { number } of commands) {
-      const trace = this.#traces.get(number)
-      if (trace === undefined) continue
-      this.#traces.delete(number)
-      yield { incarnation, number, trace }
+      const call = this.#pendingByNumber.get(number)?.call
+      if (call?.trace === undefined) continue
+      yield { incarnation, number, trace: call.trace }
+      call.trace = undefined
     }
   }
 
@@ -262,63 +271,57 @@ export class PendingProposals {
     )
   }
 
-  #accept(bytes: Uint8Array, call: ExecuteCall, resultIndex: number, sendTimes: SendTimes): void {
-    this.#lastNumber++
-    const pendingCommand: PendingCommand = {
-      number: this.#lastNumber,
+  #accept(bytes: Uint8Array, call: PendingCall, resultIndex: number): void {
+    const number = ++this.#lastNumber
+    const pendingCommand = {
+      number,
       bytes,
       call,
       resultIndex,
-      sendTimes,
-      state: 'queued',
-      hasWaitedForEarlierWriteOnKey: false,
-      lastInquiryAttempt: 0,
-      resendAfterIndex: undefined,
+      isAnswered: false,
+      isInFlight: false,
       attempts: noAttempts,
     }
-    this.#pendingByNumber.set(this.#lastNumber, pendingCommand)
+    this.#pendingByNumber.set(number, pendingCommand)
+    call.commands.push(pendingCommand)
+    call.unansweredCount++
+    call.unansweredBytes += bytes.byteLength
     this.#unansweredBytes += bytes.byteLength
-    this.#enqueue(pendingCommand)
+    this.#queuedBytes += bytes.byteLength
   }
 
   /**
-   * Removes about `maxBytes` of commands from the queue, and returns them as the next message for the leader.
-   * Returns undefined if no command is ready. A command above `maxCommandVersion` may not enter a log yet
-   * (rule 21). It is refused, or deferred if a log may already have it. `isLocal` is true if the caller
-   * appends the commands to this node's own log, in order.
+   * Removes calls of about `maxBytes` from the queue, and returns them as the next message for the leader. The
+   * first call may be larger: `maxWaitingBytes` keeps it within a message. Returns undefined if no command is
+   * ready. A command above `maxCommandVersion` may not enter a log yet (rule 21). `isLeaderOlder` is true if
+   * the leader may lack the feature `orderedForwards`.
    */
   take(
     maxBytes: number,
     maxCommandVersion = Number.POSITIVE_INFINITY,
-    { isLocal = false } = {},
+    { isLeaderOlder = false } = {},
   ): ForwardAttempt | undefined {
     if (!this.hasQueued) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
     const attemptsOfFirstSend = [attempt]
-    let sendTimes: SendTimes | undefined
     let bytes = 0
-    for (const pendingCommand of this.#queue) {
-      if (bytes > 0 && bytes + pendingCommand.bytes.byteLength > maxBytes) break
-      this.#unqueue(pendingCommand)
-      if ((commandVersionOf(pendingCommand.bytes) ?? 0) > maxCommandVersion) {
-        this.#refuseOrDefer(pendingCommand)
-        continue
+    for (const call of this.#queue) {
+      if (bytes > 0 && bytes + call.unansweredBytes > maxBytes) break
+      this.#refuseOrDeferIfTooNew(call, maxCommandVersion)
+      if (call.unansweredCount < call.commands.length) this.#failCommandsBehindFailures(call)
+      if (call.state !== 'queued') continue
+      this.#markSent(call, now, 0)
+      call.sendCount++
+      const unanswered = unansweredCommandsOf(call)
+      for (const pendingCommand of isLeaderOlder ? selectForOlderLeader(unanswered) : unanswered) {
+        bytes += pendingCommand.bytes.byteLength
+        setInFlight(pendingCommand, true)
+        pendingCommand.attempts =
+          pendingCommand.attempts.length === 0 ? attemptsOfFirstSend : [...pendingCommand.attempts, attempt]
+        commands.push({ number: pendingCommand.number, bytes: pendingCommand.bytes })
       }
-      if (pendingCommand.call.keyOrder?.maySend(pendingCommand.number, attempt, isLocal) === false) {
-        pendingCommand.state = 'blocked'
-        pendingCommand.hasWaitedForEarlierWriteOnKey = true
-        continue
-      }
-      bytes += pendingCommand.bytes.byteLength
-      pendingCommand.state = 'sent'
-      if (sendTimes?.queuedAt !== pendingCommand.sendTimes.queuedAt)
-        sendTimes = { queuedAt: pendingCommand.sendTimes.queuedAt, sentAt: now }
-      pendingCommand.sendTimes = sendTimes
-      pendingCommand.attempts =
-        pendingCommand.attempts.length === 0 ? attemptsOfFirstSend : [...pendingCommand.attempts, attempt]
-      commands.push({ number: pendingCommand.number, bytes: pendingCommand.bytes })
     }
     // Replace the empty set with a new set. A long-lived set that is often filled and emptied keeps removed
     // commands in memory until V8's next full garbage collection (see `TransientMap`).
@@ -327,21 +330,51 @@ export class PendingProposals {
   }
 
   /**
+   * Handles the commands that are too new for some member of the cluster. If no log can have such a command
+   * yet, it is refused. Otherwise a refusal could be false, so the call keeps waiting for the outcome or the
+   * deadline.
+   */
+  #refuseOrDeferIfTooNew(call: PendingCall, maxCommandVersion: number): void {
+    for (const pendingCommand of unansweredCommandsOf(call)) {
+      if ((commandVersionOf(pendingCommand.bytes) ?? 0) <= maxCommandVersion) continue
+      if (pendingCommand.attempts.length === 0) this.#refuse(pendingCommand, 'not-ready')
+      else this.#setState(call, 'deferred')
+    }
+  }
+
+  /** Fails the commands that must not be sent, because the client will retry an earlier write of their keys. */
+  #failCommandsBehindFailures(call: PendingCall): void {
+    const refused = new RefusedCommands(call)
+    for (const pendingCommand of call.commands) {
+      const { bytes, resultIndex, isAnswered, attempts } = pendingCommand
+      const error = refused.errorOf(bytes, failureOf(call.results[resultIndex]))
+      if (isAnswered || error === undefined) continue
+      this.#deliverResult(pendingCommand, {
+        error: attempts.length === 0 ? error : noOutcomeError(pendingCommand, 'to this node'),
+      })
+    }
+  }
+
+  #markSent(call: PendingCall, now: number, inquiryAttempt: number): void {
+    this.#setState(call, 'sent')
+    call.sendTimes = { queuedAt: call.sendTimes.queuedAt, sentAt: now }
+    call.lastInquiryAttempt = inquiryAttempt
+  }
+
+  /**
    * Returns a message that asks whether the leader has the commands without an outcome. Undefined if there
    * are no such commands. If the message is lost, a later tick repeats it.
    */
   nextInquiry(): ForwardAttempt | undefined {
-    if (this.#commandsInDoubt.size === 0 || this.#incarnation === undefined) return undefined
+    if (this.#callsInDoubt.size === 0 || this.#incarnation === undefined) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
-    for (const pendingCommand of this.#commandsInDoubt) {
-      if (commands.length === maxCommandsPerInquiry) break
-      this.#commandsInDoubt.delete(pendingCommand)
-      pendingCommand.state = 'sent'
-      pendingCommand.sendTimes = { queuedAt: pendingCommand.sendTimes.queuedAt, sentAt: now }
-      pendingCommand.lastInquiryAttempt = attempt
-      commands.push({ number: pendingCommand.number, bytes: noBytes })
+    for (const call of this.#callsInDoubt) {
+      if (commands.length >= maxCommandsPerInquiry) break
+      this.#markSent(call, now, attempt)
+      for (const { number, isInFlight } of call.commands)
+        if (isInFlight) commands.push({ number, bytes: noBytes })
     }
     return commands.length === 0 ? undefined : this.#newAttempt(commands)
   }
@@ -359,27 +392,27 @@ export class PendingProposals {
 
   /** Requeues the commands of an attempt that could not be sent, and that therefore no node has seen. */
   putBack({ attempt, batch }: ForwardAttempt): void {
-    const requeuedCommands: PendingCommand[] = []
+    const laterCalls = this.#queue
+    this.#queue = new Set()
     for (const { number } of batch.commands) {
       const pendingCommand = this.#pendingByNumber.get(number)
       if (pendingCommand === undefined) continue
       assert(
-        pendingCommand.state === 'sent' && pendingCommand.attempts.at(-1) === attempt,
+        pendingCommand.isInFlight && pendingCommand.attempts.at(-1) === attempt,
         'only the latest attempt is put back',
       )
       pendingCommand.attempts = pendingCommand.attempts.slice(0, -1)
-      pendingCommand.state = 'queued'
-      this.#queuedBytes += pendingCommand.bytes.byteLength
-      requeuedCommands.push(pendingCommand)
+      setInFlight(pendingCommand, false)
+      this.#setState(pendingCommand.call, 'queued')
     }
-    this.#queue = new Set([...requeuedCommands, ...this.#queue])
+    for (const call of laterCalls) this.#queue.add(call)
   }
 
   /**
    * When the command with this number was accepted and sent. Undefined if no caller waits for it any more.
    */
   sendTimesOf(number: number): SendTimes | undefined {
-    return this.#pendingByNumber.get(number)?.sendTimes
+    return this.#pendingByNumber.get(number)?.call.sendTimes
   }
 
   /** Delivers the result of the command with this number, which this node has just applied. */
@@ -397,15 +430,18 @@ export class PendingProposals {
     const isRefusalTrusted = attempt > (this.#lastAttemptAtDisconnect.get(from) ?? 0)
     for (const number of numbers) {
       const pendingCommand = this.#pendingByNumber.get(number)
-      if (pendingCommand?.lastInquiryAttempt === attempt)
+      if (pendingCommand?.call.lastInquiryAttempt === attempt)
         this.#onCommandMissingAtLeader(pendingCommand, code, after)
       const attemptPosition = pendingCommand?.attempts.indexOf(attempt) ?? -1
       if (pendingCommand === undefined || attemptPosition < 0) continue
       const isLatestAttempt = attemptPosition === pendingCommand.attempts.length - 1
       if (isRefusalTrusted) pendingCommand.attempts = pendingCommand.attempts.toSpliced(attemptPosition, 1)
-      if (pendingCommand.state !== 'sent' || !isLatestAttempt) continue
+      if (!pendingCommand.isInFlight || !isLatestAttempt) continue
       if (code !== 'no-leader' && pendingCommand.attempts.length === 0) this.#refuse(pendingCommand, code)
-      else if (code === 'no-leader') this.#defer(pendingCommand)
+      else if (code === 'no-leader') {
+        setInFlight(pendingCommand, pendingCommand.attempts.length > 0)
+        this.#setState(pendingCommand.call, 'deferred')
+      }
       // In the remaining case, an earlier attempt may have put the command into a log. The node asks the
       // leader about the command later, as for any command without an outcome.
     }
@@ -420,11 +456,14 @@ export class PendingProposals {
    * The node then resends the command at once.
    */
   #onCommandMissingAtLeader(pendingCommand: PendingCommand, code: ErrorCode, after = 0): void {
-    pendingCommand.lastInquiryAttempt = 0
-    if (pendingCommand.state !== 'sent') return
-    if (code !== 'no-leader') pendingCommand.resendAfterIndex = after
-    if (code !== 'no-leader' && after <= this.#options.appliedIndex()) this.#enqueue(pendingCommand)
-    else this.#defer(pendingCommand)
+    const { call, isInFlight } = pendingCommand
+    if (!isInFlight) return
+    if (code === 'no-leader') this.#setState(call, 'deferred')
+    else {
+      setInFlight(pendingCommand, false)
+      call.resendAfterIndex = after
+      if (call.inFlightCount === 0) this.#retry(call)
+    }
   }
 
   /**
@@ -440,10 +479,16 @@ export class PendingProposals {
    * earlier messages may be lost.
    */
   resend(): void {
-    this.#deferredCommands = []
+    const calls = new Set<PendingCall>()
     for (const pendingCommand of this.#pendingByNumber.values()) {
-      pendingCommand.resendAfterIndex = undefined
-      if (pendingCommand.state !== 'queued') this.#retry(pendingCommand)
+      if (pendingCommand.call.state === 'queued') continue
+      setInFlight(pendingCommand, pendingCommand.attempts.length > 0)
+      calls.add(pendingCommand.call)
+    }
+    for (const call of calls) {
+      call.resendAfterIndex = 0
+      call.lastInquiryAttempt = 0
+      this.#retry(call)
     }
   }
 
@@ -453,21 +498,13 @@ export class PendingProposals {
   tick(): void {
     const now = this.#options.clock.monotonic()
     if (this.#deadlines.mayHavePassed(now)) this.#failOverdueCommands(now)
-    const deferredCommands = this.#deferredCommands
-    this.#deferredCommands = []
-    for (const pendingCommand of deferredCommands) {
-      if (pendingCommand.state !== 'deferred') continue
-      if (pendingCommand.resendAfterIndex === undefined) this.#retry(pendingCommand)
-      else if (pendingCommand.resendAfterIndex > this.#options.appliedIndex())
-        this.#deferredCommands.push(pendingCommand)
-      else this.#enqueue(pendingCommand)
-    }
-    for (const pendingCommand of this.#pendingByNumber.values()) {
-      if (pendingCommand.state !== 'sent') continue
-      // Stop at the first command that was sent recently, because later commands were sent even later. A
-      // command that had to wait for its key may have been sent out of order, so the search skips it.
-      if (now - pendingCommand.sendTimes.sentAt >= this.#options.inquireAfterMs) this.#retry(pendingCommand)
-      else if (!pendingCommand.hasWaitedForEarlierWriteOnKey) break
+    for (const call of this.#deferredCalls) this.#retry(call)
+    for (const { call } of this.#pendingByNumber.values()) {
+      if (call.state !== 'sent') continue
+      // Stop at the first call that was sent recently, because later calls were sent even later. That does
+      // not hold for a call that was sent more than once.
+      if (now - call.sendTimes.sentAt >= this.#options.inquireAfterMs) this.#retry(call)
+      else if (call.sendCount === 1) break
     }
   }
 
@@ -487,53 +524,29 @@ export class PendingProposals {
         pendingCommand.attempts.length > 0
           ? noOutcomeError(pendingCommand, 'before this node stopped')
           : new TrivetError('shutting-down', 'This node is stopping; the command was not passed on')
-      settleCommand(pendingCommand.call, pendingCommand.resultIndex, { error })
+      this.#deliverResult(pendingCommand, { error })
     }
-    this.#pendingByNumber.clear()
-    this.#queue.clear()
-    this.#commandsInDoubt.clear()
-    this.#deferredCommands = []
-    this.#queuedBytes = 0
-    this.#unansweredBytes = 0
   }
 
-  /**
-   * Resends a command if it cannot be in any log. Otherwise the node first asks whether the leader has it.
-   */
-  #retry(pendingCommand: PendingCommand): void {
-    if (pendingCommand.attempts.length === 0) {
-      this.#enqueue(pendingCommand)
-      return
-    }
-    pendingCommand.state = 'in-doubt'
-    this.#commandsInDoubt.add(pendingCommand)
+  /** Asks the leader about the call's commands in flight. If there are none, sends the call again. */
+  #retry(call: PendingCall): void {
+    if (call.inFlightCount > 0) this.#setState(call, 'in-doubt')
+    else this.#setState(call, call.resendAfterIndex > this.#options.appliedIndex() ? 'deferred' : 'queued')
   }
 
-  #enqueue(pendingCommand: PendingCommand): void {
-    if (pendingCommand.state === 'in-doubt') this.#commandsInDoubt.delete(pendingCommand)
-    pendingCommand.state = 'queued'
-    pendingCommand.resendAfterIndex = undefined
-    this.#queue.add(pendingCommand)
-    this.#queuedBytes += pendingCommand.bytes.byteLength
+  #setState(call: PendingCall, state: PendingCall['state']): void {
+    if (call.state === state) return
+    if (call.state === 'queued') this.#queuedBytes -= call.unansweredBytes
+    if (state === 'queued') this.#queuedBytes += call.unansweredBytes
+    this.#callsIn(call.state)?.delete(call)
+    this.#callsIn(state)?.add(call)
+    call.state = state
   }
 
-  #unqueue(pendingCommand: PendingCommand): void {
-    if (this.#queue.delete(pendingCommand)) this.#queuedBytes -= pendingCommand.bytes.byteLength
-  }
-
-  #defer(pendingCommand: PendingCommand): void {
-    pendingCommand.state = 'deferred'
-    this.#deferredCommands.push(pendingCommand)
-  }
-
-  /**
-   * Handles a command that is too new for some member of the cluster. If no log can have the command yet, it
-   * is refused. Otherwise a refusal could be false, so the caller keeps waiting for the outcome or the
-   * deadline.
-   */
-  #refuseOrDefer(pendingCommand: PendingCommand): void {
-    if (pendingCommand.attempts.length === 0) this.#refuse(pendingCommand, 'not-ready')
-    else this.#defer(pendingCommand)
+  #callsIn(state: PendingCall['state']): Set<PendingCall> | undefined {
+    if (state === 'queued') return this.#queue
+    if (state === 'in-doubt') return this.#callsInDoubt
+    return state === 'deferred' ? this.#deferredCalls : undefined
   }
 
   #refuse(pendingCommand: PendingCommand, code: ErrorCode): void {
@@ -542,67 +555,33 @@ export class PendingProposals {
   }
 
   #deliverResult(pendingCommand: PendingCommand, result: SettledResult<CommandResult>): void {
-    const error = pendingCommand.call.keyOrder && errorForLaterWrites(result)
-    const laterWrites = error === undefined ? undefined : this.#unsentLaterWrites(pendingCommand)
+    const { call, resultIndex, isInFlight } = pendingCommand
+    call.results[resultIndex] = result
     this.#forget(pendingCommand)
-    settleCommand(pendingCommand.call, pendingCommand.resultIndex, result)
-    if (laterWrites === undefined) return
-    for (const laterWrite of laterWrites) {
-      this.#forget(laterWrite)
-      settleCommand(laterWrite.call, laterWrite.resultIndex, { error })
-    }
-  }
-
-  /**
-   * Returns the session's later writes to the same key that cannot be in any log yet. The list stops at the
-   * first write that may be in a log, because that write gets its own result.
-   */
-  #unsentLaterWrites({ call, number }: PendingCommand): PendingCommand[] {
-    const unsentWrites: PendingCommand[] = []
-    for (const laterNumber of call.keyOrder?.laterSessionWritesOnKey(number) ?? []) {
-      const pendingCommand = this.#pendingByNumber.get(laterNumber)
-      if (pendingCommand === undefined || pendingCommand.attempts.length > 0) break
-      unsentWrites.push(pendingCommand)
-    }
-    return unsentWrites
+    if (call.state === 'answered') call.waiter.resolve(call.results)
+    else if (isInFlight && call.inFlightCount === 0) this.#retry(call)
   }
 
   #forget(pendingCommand: PendingCommand): void {
-    const { number, state } = pendingCommand
-    pendingCommand.state = 'answered'
+    const { number, bytes, call } = pendingCommand
+    pendingCommand.isAnswered = true
+    setInFlight(pendingCommand, false)
     this.#pendingByNumber.delete(number)
-    if (this.#traces.size > 0) this.#traces.delete(number)
-    this.#unansweredBytes -= pendingCommand.bytes.byteLength
-    if (state === 'queued') this.#unqueue(pendingCommand)
-    else if (state === 'in-doubt') this.#commandsInDoubt.delete(pendingCommand)
-    const unblockedNumbers = pendingCommand.call.keyOrder?.markAnswered(number)
-    if (unblockedNumbers === undefined) return
-    for (const unblockedNumber of unblockedNumbers) {
-      const unblockedCommand = this.#pendingByNumber.get(unblockedNumber)
-      if (unblockedCommand?.state === 'blocked') this.#enqueue(unblockedCommand)
-    }
+    this.#unansweredBytes -= bytes.byteLength
+    call.unansweredBytes -= bytes.byteLength
+    if (call.state === 'queued') this.#queuedBytes -= bytes.byteLength
+    if (--call.unansweredCount === 0) this.#setState(call, 'answered')
   }
 }
 
-/**
- * Decides whether a failed write must also fail the later writes to its key in the same batch. That is so if
- * the client will retry the failed write, because the retry would overwrite the later writes. Returns the
- * error for the later writes, or undefined if they may proceed.
- */
-function errorForLaterWrites(result: SettledResult<CommandResult>): TrivetError | undefined {
-  if ('value' in result) {
-    const { outcome } = result.value
-    const isOverloaded = outcome.type === 'refused' && outcome.code === 'overloaded'
-    return isOverloaded ? new TrivetError('overloaded', earlierWriteFailedMessage) : undefined
-  }
-  const { error } = result
-  if (!(error instanceof TrivetError)) return undefined
-  if (error.code === 'outcome-unknown') return new TrivetError('no-leader', earlierWriteFailedMessage)
-  return error.retryable ? error : undefined
+function unansweredCommandsOf({ commands, unansweredCount }: PendingCall): readonly PendingCommand[] {
+  return unansweredCount === commands.length ? commands : commands.filter(({ isAnswered }) => !isAnswered)
 }
 
-const earlierWriteFailedMessage =
-  'An earlier write of this key in the batch must be sent again: this one has no effect'
+function setInFlight(pendingCommand: PendingCommand, isInFlight: boolean): void {
+  pendingCommand.call.inFlightCount += Number(isInFlight) - Number(pendingCommand.isInFlight)
+  pendingCommand.isInFlight = isInFlight
+}
 
 function errorIfOverLimit(
   field: string,

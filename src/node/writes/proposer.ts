@@ -8,6 +8,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { commandTypeOf, deletesRange } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
+import { supports } from '../../store/model/features.ts'
 import type { QueueBounds } from '../model/replica-environment.ts'
 import type { ScriptEvaluationStarter } from '../node-api.ts'
 import { ScriptQueue } from '../scripts/script-queue.ts'
@@ -201,9 +202,8 @@ export class Proposer {
       (this.proposals.hasQueued || !this.#forwardedCommands.isEmpty) &&
       this.#canAppend
     ) {
-      const ownBatch = this.proposals.take(bounds.entryBytes, commandVersion(), { isLocal: true })?.batch
+      const ownBatch = this.proposals.take(bounds.entryBytes, commandVersion())?.batch
       const bytesLeft = bounds.entryBytes - (ownBatch === undefined ? 0 : batchBytes(ownBatch))
-      // A large command gets an entry of its own, so that the entry always fits into a message.
       const forwardedBatches = this.#forwardedCommands.take(bytesLeft, { atLeastOne: ownBatch === undefined })
       const takenBatches = ownBatch === undefined ? forwardedBatches : [ownBatch, ...forwardedBatches]
       const batches = takenBatches
@@ -222,9 +222,9 @@ export class Proposer {
   }
 
   #append(batches: readonly CommandBatch[]): void {
-    const { self, clock, logTime } = this.#options
+    const { self, clock, logTime, bounds } = this.#options
     const peersAwaitingCommit = batches.map(({ peer }) => peer).filter((peer) => peer !== self)
-    for (const entryBatches of splitIntoLogEntries(batches)) {
+    for (const entryBatches of splitIntoLogEntries(batches, bounds.entryBytes)) {
       const entryData = encodeEntryData({ time: logTime(), batches: entryBatches })
       const proposal = this.#raft.propose(entryData, peersAwaitingCommit)
       assert(proposal.type === 'appended', 'a leader that is not handing over takes proposals')
@@ -242,7 +242,9 @@ export class Proposer {
     ) {
       send(leader, { type: 'forward', ...inquiry })
     }
-    const takeAttempt = () => this.proposals.take(bounds.entryBytes)
+    if (!this.proposals.hasQueued) return
+    const isLeaderOlder = !supports(commandVersion(), 'orderedForwards')
+    const takeAttempt = () => this.proposals.take(bounds.entryBytes, undefined, { isLeaderOlder })
     for (let attempt = takeAttempt(); attempt !== undefined; attempt = takeAttempt()) {
       if (commandVersion() >= minTracingVersion) {
         for (const { incarnation, number, trace } of this.proposals.tracesOf(attempt.batch))
@@ -260,18 +262,27 @@ export class Proposer {
 /**
  * Splits batches of commands into log entries, so that applying one entry needs only bounded memory
  * (`safety.md`, rule 22). The state keeps all changes of an entry in memory. A command that deletes a range
- * or removes deleted rows may change 100,000 keys, so each such command ends its entry.
+ * or removes deleted rows may change 100,000 keys, so each such command ends its entry. An entry has at most
+ * `maxBytes` or a single command, so that it fits into a message.
  */
-function* splitIntoLogEntries(batches: readonly CommandBatch[]): Generator<readonly CommandBatch[], void> {
+function* splitIntoLogEntries(
+  batches: readonly CommandBatch[],
+  maxBytes: number,
+): Generator<readonly CommandBatch[], void> {
   let entryBatches: CommandBatch[] = []
+  let entryBytes = 0
   for (const batch of batches) {
     const { commands } = batch
     let sliceStart = 0
     for (let at = 0; at < commands.length; at++) {
       const command = commands[at]
-      if (command === undefined || !mustEndLogEntry(command.bytes)) continue
+      if (command === undefined) continue
+      entryBytes += command.bytes.length
+      const isFull = entryBytes + (commands[at + 1]?.bytes.length ?? 0) > maxBytes
+      if (!isFull && !mustEndLogEntry(command.bytes)) continue
       yield [...entryBatches, { ...batch, commands: commands.slice(sliceStart, at + 1) }]
       entryBatches = []
+      entryBytes = 0
       sliceStart = at + 1
     }
     if (sliceStart < commands.length)

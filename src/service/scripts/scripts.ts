@@ -128,7 +128,7 @@ export class Scripts {
       const { outcome, response, wereKeysLocked } = await caller.reservation.keepReservedDuring(
         evaluatesLocally
           ? this.#localEvaluator.attempt({ ...task, lockTerms }, { hadConflict })
-          : this.#attemptAtLeader(task, lockTerms),
+          : this.#attemptAtLeader(task, lockTerms, script.writtenKeys?.length),
       )
       if (outcome.type === 'refused') throw errorForRefusal(outcome, task.permit)
       if (
@@ -244,6 +244,7 @@ export class Scripts {
   async #attemptAtLeader(
     { permit, keys, request }: ScriptTask,
     { holdMs, isExclusive }: KeyLockTerms,
+    keyCount: number | undefined,
   ): Promise<ScriptAttempt> {
     const { node, interpreter, clock } = this.#dependencies
     const { tokenHash: token, store, deadline, trace } = permit
@@ -260,7 +261,7 @@ export class Scripts {
         isExclusive,
         request: encodedRequest,
       },
-      { deadline: Math.max(deadline, clock.monotonic() + minCommitTimeoutMs), trace },
+      { deadline: Math.max(deadline, clock.monotonic() + minCommitTimeoutMs), trace, keyCount },
     )
     if (outcome.type === 'done')
       this.#lastDeclineByLeader = { leader: node.leader, retryAt: clock.monotonic() + leaderRetryDelayMs }

@@ -99,6 +99,10 @@ export class FieldCursor {
     return fields
   }
 
+  skipFields(count: number): void {
+    for (let n = 0; n < count && this.isValid; n++) this.#readField(0)
+  }
+
   #readField(depth: number): unknown {
     const typeByte = this.#readByte()
     if (typeByte < 0x80) return typeByte

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { Command } from '../model/commands.ts'
+import type { Command, Operation } from '../model/commands.ts'
 import { commandVersion } from '../model/features.ts'
 import { operations } from '../model/operations.ts'
-import { readFields } from './command-fields.ts'
+import { FieldCursor, readFields } from './command-fields.ts'
 import { commandDefinitionOf, commandTypeOfCode, existsIn } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
 import { fieldsOf } from './shape.ts'
@@ -93,17 +93,41 @@ export function commandTypeOf(bytes: Uint8Array): Command['type'] | undefined {
   return commandTypeOfCode(bytes[2])
 }
 
-/**
- * Whether an encoded command may delete a range of keys. Only a transaction has to be decoded to find out.
- */
+/** Whether an encoded command may delete a range of keys. */
 export function deletesRange(bytes: Uint8Array): boolean {
   const type = commandTypeOf(bytes)
-  if (type !== 'transaction') return type === 'deleteRange'
-  const command = decodeCommandFromLog(bytes)
+  return type === 'transaction' ? hasOperation(bytes, ['deletePrefix']) : type === 'deleteRange'
+}
+
+/**
+ * Whether an encoded transaction has an operation of one of these types. It reads only the type codes, unless
+ * the transaction has a field that `FieldCursor` cannot skip.
+ */
+export function hasOperation(transaction: Uint8Array, types: readonly Operation['type'][]): boolean {
+  const codes: readonly number[] = types.map((type) => operations[type].codeInTransaction)
+  const cursor = new FieldCursor(asBuffer(transaction), 0, transaction.length, true)
+  // The branches follow the version, the type, the token and the conditions.
+  cursor.readArrayLength()
+  cursor.skipFields(4)
+  for (let branch = 0; branch < 2; branch++) {
+    for (let left = cursor.readArrayLength(); left > 0 && cursor.isValid; left--) {
+      const fieldCount = cursor.readArrayLength()
+      if (codes.includes(cursor.readCount()) && cursor.isValid) return true
+      cursor.skipFields(fieldCount - 1)
+    }
+  }
+  if (cursor.isValid) return false
+  const command = decodeCommandFromLog(transaction)
   return (
     command.type === 'transaction' &&
-    [...command.then, ...command.else].some(({ type }) => type === 'deletePrefix')
+    [...command.then, ...command.else].some(({ type }) => types.includes(type))
   )
+}
+
+/** Whether an encoded command is a transaction or a range delete. */
+export function isMultiKeyWrite(bytes: Uint8Array): boolean {
+  const type = commandTypeOf(bytes)
+  return type === 'transaction' || type === 'deleteRange'
 }
 
 /** Whether an encoded command is the write of one key. */

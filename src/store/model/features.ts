@@ -132,6 +132,8 @@ export const featureVersions = {
 
   /** The first write of a session opens it, so a new client needs no `openSession` (`session-id.ts`). */
   lazySessions: 11,
+  /** A leader keeps the overlapping commands of a forwarded message in order, whatever their types. */
+  orderedForwards: 11,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

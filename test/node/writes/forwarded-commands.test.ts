@@ -84,7 +84,7 @@ describe('commands that followers forward to the leader', () => {
       type: 'set',
       token: 't',
       store: 'default',
-      key: Buffer.from('k'),
+      key: Buffer.from('another key'),
       value: Buffer.from('v'),
       contentType: 'text/plain',
       conditions: [],
@@ -104,13 +104,17 @@ describe('commands that followers forward to the leader', () => {
     expect(refusals).toEqual([['b', 1, [1], 'invalid-request']])
   })
 
-  it('refuses a command whose format some member cannot read yet, and accepts the rest of its batch (rule 21)', () => {
+  it('refuses a command whose format some member cannot read yet, and accepts a later write of its key only in the next message (rule 21)', () => {
     const { forwarded, refusals, add } = setUp()
     // The second byte is the version.
     const doctored = Buffer.from(bytes)
     doctored[1] = 2
     add('b', { ...batch(1), commands: [{ number: 1, bytes: doctored }, ...batch(2).commands] })
-    expect(refusals).toEqual([['b', 1, [1], 'not-ready']])
+    expect(refusals).toEqual([
+      ['b', 1, [1], 'not-ready'],
+      ['b', 1, [2], 'no-leader'],
+    ])
+    add('b', batch(2))
     expect(forwarded.take(1000)).toEqual([batch(2)])
   })
 

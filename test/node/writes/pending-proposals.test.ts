@@ -392,9 +392,10 @@ describe('several commands of one call', () => {
   })
 
   it('times out the commands of a call with the same errors as single commands', async () => {
-    const { clock, commands } = setUp()
+    const { clock, commands, refuse } = setUp()
     const promise = many(commands, [10, 10])
     commands.take(10)
+    refuse(1, 'no-leader', [2])
     clock.now = 100
     commands.tick()
     expect(await promise).toEqual([

@@ -71,8 +71,8 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'takes a refusal by one who does not lead for the last word',
     'node/writes/pending-proposals.ts',
-    "    if (code !== 'no-leader') pendingCommand.resendAfterIndex = after\n",
-    "    if (code === 'no-leader') return this.#refuse(pendingCommand, code)\n    pendingCommand.resendAfterIndex = after\n",
+    "    if (code === 'no-leader') this.#setState(call, 'deferred')\n",
+    "    if (code === 'no-leader') this.#refuse(pendingCommand, code)\n",
     withFaults(['transfer', 'slow disk', 'break connection'], {
       betweenFaultsMs: 30,
       delay: { min: 5, max: 15 },
@@ -115,8 +115,8 @@ export const commands: readonly Mutant[] = [
     edits: [
       {
         file: 'node/writes/pending-proposals.ts',
-        find: '    if (pendingCommand.attempts.length === 0) {\n      this.#enqueue(pendingCommand)',
-        replace: '    if (pendingCommand.attempts.length >= 0) {\n      this.#enqueue(pendingCommand)',
+        find: "    if (call.inFlightCount > 0) this.#setState(call, 'in-doubt')",
+        replace: "    if (call.inFlightCount > 0) this.#setState(call, 'queued')",
       },
       {
         file: 'node/writes/logged-commands.ts',

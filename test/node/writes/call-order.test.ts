@@ -4,6 +4,7 @@
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { CommandResult } from '../../../src/node/node-api.ts'
+import { ForwardedCommands } from '../../../src/node/writes/forwarded-commands.ts'
 import { PendingProposals } from '../../../src/node/writes/pending-proposals.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
@@ -25,6 +26,18 @@ function increment(key: string): Command {
 
 function remove(key: string): Command {
   return { type: 'delete', token: tokens.admin.hash, store: 'default', key: bytes(key), conditions: [] }
+}
+
+function deletePrefix(prefix: string): Command {
+  return { type: 'deleteRange', token: tokens.admin.hash, store: 'default', prefix: bytes(prefix) }
+}
+
+function setBoth(...keys: string[]): Command {
+  const then = keys.map(
+    (key) =>
+      ({ type: 'set', store: 'default', key: bytes(key), value: bytes('1'), contentType: 'a/b' }) as const,
+  )
+  return { type: 'transaction', token: tokens.admin.hash, if: [], then, else: [] }
 }
 
 function inSession(commands: readonly Command[]): Command[] {
@@ -51,12 +64,76 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
     commands.map((command) => encodeCommand(command)),
     { deadline: 5000, signal },
   )
-  const take = (isLocal = false, maxBytes = 1e6) =>
-    pending.take(maxBytes, undefined, { isLocal })?.batch.commands.map(({ number }) => number) ?? []
+  const take = (isLeaderOlder = true, maxBytes = 1e6) =>
+    pending.take(maxBytes, undefined, { isLeaderOlder })?.batch.commands.map(({ number }) => number) ?? []
   return { clock, pending, results, take }
 }
 
-describe('commands on one key', () => {
+describe('the commands of one call', () => {
+  const mixed = [set('a', '1'), setBoth('a', 'b'), deletePrefix('b'), increment('b1'), remove('c')]
+
+  it('are sent in one message, and sent again in one message', () => {
+    const { pending, take } = setUp(mixed)
+    expect(take(false, 1)).toEqual([1, 2, 3, 4, 5])
+    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1, 2, 3, 4, 5], code: 'no-leader' })
+    pending.tick()
+    expect(take(false, 1)).toEqual([1, 2, 3, 4, 5])
+  })
+
+  it('are not sent again while the leader has one of them', () => {
+    const { pending, take } = setUp(mixed)
+    take(false)
+    pending.resend()
+    pending.nextInquiry()
+    pending.handleRefusal({ from: 'b', attempt: 2, numbers: [2, 3, 4, 5], code: 'not-found' })
+    expect(take(false)).toEqual([])
+    pending.deliverAppliedResult(1, result)
+    expect(take(false)).toEqual([2, 3, 4, 5])
+  })
+
+  it.each([true, false])(
+    'do not overtake a command that the leader refuses, and fail with it in a session: %s',
+    async (isInSession) => {
+      const commands = [set('a1', '1'), deletePrefix('a'), remove('a2'), remove('c')]
+      const { pending, results, take } = setUp(isInSession ? inSession(commands) : commands)
+      const leader = new ForwardedCommands((_, refusal) => pending.handleRefusal({ from: 'b', ...refusal }))
+      leader.receive('a', pending.take(1e6) ?? expect.fail(), {
+        freeQueueBytes: 1e6,
+        maxCommandVersion: 99,
+        areDisksFull: true,
+        loggedCommands: { isComplete: true, removeLoggedFrom: (batch) => batch },
+        appliedIndex: 0,
+      })
+      expect(leader.take(1e6)).toMatchObject([{ commands: [{ number: 4 }] }])
+      pending.deliverAppliedResult(4, result)
+      expect(take(false)).toEqual(isInSession ? [] : [2, 3])
+      const error = { code: 'storage-full' }
+      if (isInSession)
+        expect(await results).toMatchObject([{ error }, { error }, { error }, { value: result }])
+    },
+  )
+
+  it('end with outcome-unknown behind a refused command, if their own refusal was lost', async () => {
+    const { pending, results, take } = setUp(inSession([set('a', '1'), remove('a')]))
+    take(false)
+    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1], code: 'storage-full' })
+    pending.resend()
+    pending.nextInquiry()
+    pending.handleRefusal({ from: 'b', attempt: 2, numbers: [2], code: 'not-found' })
+    expect(take(false)).toEqual([])
+    expect((await results)[1]).toMatchObject({ error: { code: 'outcome-unknown' } })
+  })
+
+  it('go to an older leader one after the other, where a transaction or a range overlaps', () => {
+    const { pending, take } = setUp(mixed)
+    for (const numbers of [[1, 5], [2], [3], [4]]) {
+      expect(take()).toEqual(numbers)
+      for (const number of numbers) pending.deliverAppliedResult(number, result)
+    }
+  })
+})
+
+describe('commands on one key, with an older leader', () => {
   it('a follower holds back an increment until earlier sets of its key have finished, and a set until earlier increments have', () => {
     const { pending, take } = setUp([
       set('a', '1'),
@@ -66,7 +143,7 @@ describe('commands on one key', () => {
       set('b', '1'),
     ])
     expect(take()).toEqual([1, 5])
-    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
+    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1, 5], code: 'overloaded' })
     expect(take()).toEqual([2, 3])
     pending.deliverAppliedResult(3, result)
     expect(take()).toEqual([])
@@ -74,12 +151,12 @@ describe('commands on one key', () => {
     expect(take()).toEqual([4])
   })
 
-  it('a follower forwards several sets of one key together, but retries them one at a time', () => {
+  it('a follower forwards several sets of one key together, and retries them together', () => {
     const { pending, take } = setUp([set('a', '1'), set('a', '2'), increment('a'), set('a', '3')])
     expect(take()).toEqual([1, 2])
     pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1, 2], code: 'no-leader' })
     pending.tick()
-    expect(take()).toEqual([1])
+    expect(take()).toEqual([1, 2])
   })
 
   it.each(['the leader', 'apply', 'a new incarnation'])(
@@ -108,7 +185,7 @@ describe('commands on one key', () => {
   it("refuses a session's later write to a key if the earlier write did not fit into the queue", () => {
     const large = 'x'.repeat(600_000)
     const { take } = setUp(inSession([set('b', large), set('a', large), set('a', 'small'), set('c', '')]))
-    expect(take(true)).toHaveLength(2)
+    expect(take(false)).toHaveLength(2)
   })
 
   it('applies the commands on each key in order, even if log entries and forwarded messages are lost', async () => {
@@ -120,7 +197,7 @@ describe('commands on one key', () => {
       const applied: number[] = []
       const reliable = keys.map(() => ({ isLocal: false, maxBytes: 1e6, lost: 8 }))
       for (const { isLocal, maxBytes, lost } of [...faulty, ...reliable]) {
-        const taken = take(isLocal, maxBytes)
+        const taken = take(!isLocal, maxBytes)
         // A log can lose a suffix. A leader may also refuse all commands of one kind.
         const kindOf = (number = 0) => isSet[number - 1]
         const kept = isLocal
@@ -142,7 +219,8 @@ describe('commands on one key', () => {
   })
 
   it('asks the leader about a command that is unanswered for a second, even if an earlier command was only just sent', () => {
-    const { clock, pending, take } = setUp([set('a', '1'), remove('a'), set('b', '1')])
+    const { clock, pending, take } = setUp([set('a', '1'), remove('a')])
+    void pending.addMany([encodeCommand(set('b', '1'))], { deadline: 5000 })
     take()
     clock.now = 1000
     pending.deliverAppliedResult(1, result)
@@ -177,7 +255,7 @@ describe('commands on one key', () => {
         seed: 1,
         bootstrapRecord: { tokens: [tokens.admin] },
       })
-      const leader = await cluster.leader()
+      await cluster.leader()
       for (const id of cluster.ids) {
         const commands = [set(id, '1'), increment(id), set(id, '10'), increment(id)]
         const results = await cluster.node(id).executeMany(commands, { deadline: performance.now() + 10_000 })
@@ -189,7 +267,7 @@ describe('commands on one key', () => {
           { value: 11n },
         ])
         // A result has the revision of the state after its entry.
-        if (id === leader) expect(new Set(values.map(({ revision }) => revision)).size).toBe(1)
+        expect(new Set(values.map(({ revision }) => revision)).size).toBe(1)
       }
     }),
   )
