@@ -7,6 +7,7 @@ import { type Served, serveRest } from '../../support/serve-node.ts'
 import { describeAccess } from './access.ts'
 import { describeAdministration } from './admin.ts'
 import { describeBatch } from './batch.ts'
+import { describeBatchItems } from './batch-items.ts'
 import { describeCluster } from './cluster.ts'
 import { describeKeys } from './keys.ts'
 import { describeLeases } from './leases.ts'
@@ -75,6 +76,7 @@ export function describeRest(
     describeListing(fixture)
     describeOperations(fixture)
     describeBatch(fixture)
+    describeBatchItems(fixture)
     describeTransactions(fixture)
     describeLeases(fixture)
     describeRetries(fixture)

@@ -97,6 +97,14 @@ function setUp() {
   }
 }
 
+it('a write does not overtake an overlapping write of its batch that waits for a script (rule 16)', () => {
+  const { add, finish } = setUp()
+  add([script('a'), script('x')])
+  const range: Command = { type: 'deleteRange', token: 't', store: 'default', prefix: bytes('a') }
+  expect(add([set('a', ''), range, set('ab', ''), set('c', '')])).toEqual(['set 6'])
+  expect(finish().slice(-3)).toEqual(['set 3', 'deleteRange 4', 'set 5'])
+})
+
 describe('a lock on the keys of a script (rule 30)', () => {
   const store = 'default'
   const lock = (id: string) =>

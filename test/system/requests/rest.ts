@@ -529,13 +529,22 @@ export const batch: Protocol = (draw, context) => {
     ifRevision: draw.maybe(() => draw.number(1), 0.1),
     ifAbsent: draw.maybe(() => true, 0.1),
   }))
+  for (let left = draw.pick([0, 1, 5]); left > 0; left--) {
+    const item = draw.happens(0.5)
+      ? { op: 'transaction', ...transactionFields(draw, form) }
+      : { op: 'deleteRange', store: draw.store(), ...range(draw), all: draw.maybe(() => true, 0.1) }
+    const id = draw.happens(0.3)
+      ? { [draw.pick(['idempotencyKey', 'batchIdempotencyKey'])]: draw.text('once', 128) }
+      : { seq: acked === undefined ? undefined : acked + operations.length + 1 }
+    operations.splice(draw.below(operations.length + 1), 0, draw.fields({ ...item, ...id }))
+  }
+  const ordered = draw.maybe(() => true)
   const session = acked === undefined ? undefined : `${context.session}; acked=${acked}`
   const { query, headers } = reading(draw, {}, { ...writing(draw, context), 'trivet-session': session })
-  return httpRequest(draw, { ...form.post('/v1/batch', { operations }, headers), query })
+  return httpRequest(draw, { ...form.post('/v1/batch', { operations, ordered }, headers), query })
 }
 
-export const transaction: Protocol = (draw, context) => {
-  const form = new Operations(draw)
+function transactionFields(draw: Draw, form: Operations) {
   const condition = () =>
     draw.fields({
       ...keyParams(draw),
@@ -545,12 +554,17 @@ export const transaction: Protocol = (draw, context) => {
         { value: form.bytes(draw.value()) },
       ]),
     })
-  const fields = {
+  return draw.fields({
     if: draw.maybe(() => draw.list(limits.operations, condition)),
     // biome-ignore lint/suspicious/noThenProperty: the API's name for it.
     then: form.list(),
     else: draw.maybe(() => form.list()),
-  }
+  })
+}
+
+export const transaction: Protocol = (draw, context) => {
+  const form = new Operations(draw)
+  const fields = transactionFields(draw, form)
   return httpRequest(draw, {
     ...form.post('/v1/transactions', fields, writing(draw, context)),
     query: staleness(draw),

@@ -75,6 +75,25 @@ describe('nodes under faults', () => {
   )
 })
 
+describe('clients that retry ordered batches', () => {
+  it.each(seeds(4))(
+    'writes of every kind take effect once and in order (seed %i) (rule 16)',
+    async (seed) => {
+      const counts = await passing(900 + seed, {
+        batches: true,
+        clients: 1,
+        retryingClients: { session: 0, key: 0 },
+        thinkTimeMs: 20,
+        faultPhaseMs: 3000,
+        betweenFaultsMs: 200,
+        answersAfterHealing: 20,
+        upgradeAfter: seed % 2 === 0 ? 0.7 : undefined,
+      })
+      expect(counts.get('replayed writes of batches')).toBeGreaterThan(0)
+    },
+  )
+})
+
 describe('clients that retry forever', () => {
   let replays = 0
 

@@ -55,6 +55,8 @@ export type Plan = {
   readonly leases: boolean
   /** Whether additional clients send commands of all types, with all limits made tiny. */
   readonly tenants: boolean
+  /** Whether additional clients send ordered batches. They need steady clocks, and the usual limits. */
+  readonly batches?: boolean
   /** For each of these `maxStale` bounds, in milliseconds, one additional client reads with that bound. */
   readonly maxStales: readonly number[]
   /** The timeouts of clients, in milliseconds. Each call picks one at random. */

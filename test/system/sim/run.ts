@@ -26,6 +26,7 @@ import { Commands } from './operator/commands.ts'
 import { Operator, recoveryMs } from './operator/operator.ts'
 import { memberPeers } from './operator/service.ts'
 import { type Focus, type Plan, planOf } from './plan.ts'
+import { BatchClients } from './workloads/batches.ts'
 import { runBoundedReads } from './workloads/bounded-reads.ts'
 import { largeKeys, runLargeValues } from './workloads/large-values.ts'
 import { LeaseClients } from './workloads/leases.ts'
@@ -372,6 +373,7 @@ class Scenario {
     const bounded = runBoundedReads(this.#cluster, this.#history, this.#plan)
     const leases = this.#plan.leases ? new LeaseClients(this.#cluster) : undefined
     const tenants = this.#plan.tenants ? new TenantClients(this.#cluster) : undefined
+    const batches = this.#plan.batches ? new BatchClients(this.#cluster) : undefined
     const past = this.#plan.past ? runPastReads(this.#cluster, [...keys, ...largeKeys]) : undefined
     const stop = async () => {
       await Promise.all([
@@ -384,6 +386,7 @@ class Scenario {
         scripts?.stop(),
         leases?.stop(),
         tenants?.stop(),
+        batches?.stop(),
       ])
       this.#checkSessions(inSession, clocksJump)
       this.#cluster.counts.set('answered from memory: by session', inSession.replays())

@@ -166,6 +166,17 @@ const keyRows = {
       text: 'v'.repeat(4000),
     })),
   })),
+  'batch of transactions and ranges': post('/v1/batch', ({ sizes }) => ({
+    ordered: true,
+    operations: times(sizes.operations, (n) => {
+      const store = 'scratch'
+      const prefix = `${n >> 1}/`.padStart(1000, 'k')
+      const onSuccess = times(7, (part) => ({ op: 'set', store, key: `${prefix}${part}`, text: 'v' }))
+      return n % 2 === 0
+        ? { op: 'transaction', ...transaction({ onSuccess }) }
+        : { op: 'deleteRange', store, prefix }
+    }),
+  })),
   'transaction of gets': {
     ...post(
       '/v1/transactions',

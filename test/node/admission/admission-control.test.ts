@@ -1,0 +1,174 @@
+// Tests how a call with several commands passes admission, and the window for bulk writes (rules 16 and 22).
+
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { AdmissionControl } from '../../../src/node/admission/admission-control.ts'
+import type { CommandResult, WaitOptions } from '../../../src/node/node-api.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { admissionWorkLimit } from '../../../src/store/command-costs.ts'
+import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
+import type { Command } from '../../../src/store/model/commands.ts'
+import type { StateMachine } from '../../../src/store/state-machine.ts'
+import { bytes, inSession, set, tokens } from '../../support/state-fixtures.ts'
+
+const value: CommandResult = {
+  outcome: { type: 'done' },
+  revision: 1,
+  timing: { forward: 0, queue: 0, fsync: 0, quorum: 0, apply: 0 },
+}
+
+/** A prefix that begins with `large` has the full work, and any other a quarter of it. */
+function range(prefix: string): Command {
+  return { type: 'deleteRange', token: tokens.admin.hash, store: 'default', prefix: bytes(prefix) }
+}
+
+function nameOf(command: Command): string {
+  return String('prefix' in command ? command.prefix : 'key' in command && command.key)
+}
+
+function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
+  let now = 0
+  const proposed: string[] = []
+  const inLog: ((error?: TrivetError) => void)[] = []
+  const caughtUp = Promise.withResolvers<void>()
+  const measure = async (command: Command) =>
+    nameOf(command).startsWith('large')
+      ? { work: admissionWorkLimit, largeDeletedRanges: [{ from: 'a', to: 'b' }] }
+      : { work: admissionWorkLimit / 4, largeDeletedRanges: [] }
+  const costs = { isShortOfTombstones, isCheap: () => false, measure }
+  const control = new AdmissionControl({
+    maxWaiting: 100,
+    maxBytes,
+    machine: () => ({ catalog: { token: () => tokens.admin }, costs }) as unknown as StateMachine,
+    propose: async (commands) => {
+      const names = commands.flatMap((one) => (one instanceof Uint8Array ? nameOf(decodeCommand(one)) : []))
+      proposed.push(names.join(' '))
+      const error = await new Promise<TrivetError | undefined>((resolve) => inLog.push(resolve))
+      return commands.map((one) =>
+        one instanceof TrivetError ? { error: one } : error ? { error } : { value },
+      )
+    },
+    barrier: () => caughtUp.promise,
+    broadcastRequest: () => {},
+    onEnqueue: () => {},
+    clock: { ...realClock, monotonic: () => now },
+  })
+  /** Resolves with `ok` or an error code for each command. */
+  const execute = async (commands: readonly Command[], options: Partial<WaitOptions> = {}) => {
+    const encoded = commands.map((command) => encodeCommand(command))
+    const results = await control.execute(encoded, { deadline: now + 5000, isOrdered: true, ...options })
+    return results.map((one) => ('value' in one ? 'ok' : (one.error as TrivetError).code)).join(' ')
+  }
+  /** Lets time pass, and then ends the oldest proposal. */
+  const apply = async (afterMs = 0, error?: TrivetError) => {
+    await nextTurn()
+    now += afterMs
+    control.tick(now)
+    inLog.shift()?.(error)
+    await nextTurn()
+  }
+  const load = (count: number, options: Partial<WaitOptions> = {}) =>
+    Promise.all(
+      Array.from({ length: count }, (_, n) => execute([set(`${n}`, '')], { keyCount: 1000, ...options })),
+    )
+  return { control, proposed, inLog, caughtUp, execute, apply, load }
+}
+
+describe('a call with expensive commands', () => {
+  it('is proposed as a whole', async () => {
+    const { proposed, execute, apply } = setUp()
+    const results = execute([set('a', ''), range('a'), range('b'), set('b', '')])
+    await apply()
+    expect([proposed, await results]).toEqual([['a a b b'], 'ok ok ok ok'])
+  })
+
+  it('is proposed in slices, one after the other, if it exceeds the limit on work', async () => {
+    const { proposed, execute, apply } = setUp()
+    const results = execute([...'abcde', 'large', 'f'].map(range))
+    await apply()
+    expect(proposed).toEqual(['a b c d', 'e'])
+    for (let slice = 0; slice < 3; slice++) await apply()
+    expect([proposed.slice(2), await results]).toEqual([['large', 'f'], 'ok ok ok ok ok ok ok'])
+  })
+
+  it('admits no further slice after half of its time', async () => {
+    const { execute, apply } = setUp()
+    const results = execute([range('large1'), range('large2'), set('large2', ''), set('other', '')])
+    await apply(2600)
+    await apply()
+    expect(await results).toBe('ok overloaded overloaded ok')
+  })
+
+  it('fails only the commands that overlap a refused command, directly or not', async () => {
+    const { execute, apply } = setUp({ isShortOfTombstones: true })
+    const results = execute([set('large', ''), range('large'), range('l'), set('low', ''), range('other')])
+    await apply()
+    expect(await results).toBe('ok overloaded overloaded overloaded ok')
+  })
+
+  it('fails the commands that overlap a failed slice', async () => {
+    const { execute, apply } = setUp()
+    const results = execute([range('large'), range('other'), set('large', '')])
+    await apply(0, new TrivetError('no-leader', ''))
+    await apply()
+    expect(await results).toBe('no-leader ok no-leader')
+  })
+})
+
+describe('the window for bulk writes', () => {
+  it('finishes the first calls of a burst, and refuses those that would miss their deadline', async () => {
+    const { inLog, apply, load } = setUp()
+    const results = load(100)
+    // The cluster applies 50 calls within their timeout.
+    for (let call = 0; call < 50; call++) await apply(100)
+    expect(inLog).toEqual([])
+    expect((await results).join(' ')).toMatch(/^(ok ){40,50}(overloaded ?)+$/)
+  })
+
+  it('grows for a distant cluster that keeps up, and keeps its size while the node is idle', async () => {
+    const { inLog, apply, load } = setUp()
+    const first = load(60)
+    while (inLog.length > 0) for (let left = inLog.length, ms = 200; left > 0; left--, ms = 0) await apply(ms)
+    expect(new Set(await first)).toEqual(new Set(['ok']))
+    await apply(60_000)
+    void load(40)
+    expect(inLog).toHaveLength(40)
+  })
+
+  it('lets small calls pass, unless an earlier write of their session and key waits', async () => {
+    const { proposed, execute, load } = setUp()
+    void load(5)
+    void execute([set('a', '', inSession(1, 1))], { keyCount: 50, isOrdered: false })
+    void execute([set('a', '', inSession(1, 2))], { isOrdered: false })
+    void execute([set('small', '')], { keyCount: 49 })
+    await nextTurn()
+    expect(proposed.slice(5)).toEqual(['small'])
+  })
+
+  it('counts a call with an unknown outcome until the node has caught up', async () => {
+    const { proposed, caughtUp, apply, load } = setUp()
+    void load(6)
+    await apply(0, new TrivetError('outcome-unknown', ''))
+    expect(proposed).toHaveLength(5)
+    caughtUp.resolve()
+    await nextTurn()
+    expect(proposed).toHaveLength(6)
+  })
+
+  it('bounds the bytes and the time of waiting calls, and drops them when their client or the node stops', async () => {
+    const { control, load } = setUp({ maxBytes: 1 })
+    void load(5)
+    const client = new AbortController()
+    const abandoned = load(1, { signal: client.signal })
+    expect(await load(1)).toEqual(['overloaded'])
+    client.abort(new Error('gone'))
+    await expect(abandoned).rejects.toThrow('gone')
+    const late = load(1)
+    control.tick(4000)
+    expect(await late).toEqual(['overloaded'])
+    const last = load(1)
+    control.close(new TrivetError('shutting-down', ''))
+    expect(await last).toEqual(['shutting-down'])
+  })
+})
