@@ -217,13 +217,15 @@ it('a node finishes a range delete that an older release (4f6db1e7) left unfinis
   expectNoTrouble(opened)
 })
 
-it.each([
-  { from: 'its state', keepsState: true },
-  { from: 'its log alone', keepsState: false },
-])(
-  'a node finishes removing deleted keys from disk after an older release was interrupted doing so: from $from (rule 22)',
-  async ({ keepsState }) => {
-    const opened = await open<Reads>('c5e76142-removing', async (data) => {
+it.each(
+  ['c5e76142', '9b263ad3'].flatMap((release) => [
+    { release, from: 'its state', keepsState: true },
+    { release, from: 'its log alone', keepsState: false },
+  ]),
+)(
+  'a node finishes removing deleted keys from disk after an older release was interrupted doing so: $release, from $from (rule 22)',
+  async ({ release, keepsState }) => {
+    const opened = await open<Reads>(`${release}-removing`, async (data) => {
       const state = join(data, 'state-0')
       expect((await metaOf(state))?.collectedTo).toBeDefined()
       if (!keepsState) await rm(state, { recursive: true })
@@ -240,7 +242,14 @@ it.each([
   },
 )
 
-it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history', 'c5e76142-history'])(
+it.each([
+  '7472c3c',
+  'ea19eac',
+  'fb09df3-history',
+  '4f6db1e7-history',
+  'c5e76142-history',
+  '9b263ad3-history',
+])(
   "a restore of an older release's backup restores its tokens, and lists their names in the response: %s",
   async (name) => {
     await using cluster = await startCluster({ nodes: 1 })
@@ -255,7 +264,7 @@ it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history', 'c5e76142-
   },
 )
 
-it.each(['fb09df3', '4f6db1e7', 'c5e76142'])(
+it.each(['fb09df3', '4f6db1e7', 'c5e76142', '9b263ad3'])(
   "a restore of an older release's backup includes the history and the quotas of its stores: %s",
   async (release) => {
     await using cluster = await startCluster({ nodes: 1 })

@@ -9,11 +9,11 @@ import { jsonFilesOf } from './json-files.ts'
 import { decodeSample, encodeSample, samples } from './peer-messages.ts'
 
 function recorded<Content>(name: string): Readonly<Record<string, Content>> {
-  return JSON.parse(readFileSync(join(import.meta.dirname, `fixtures/c5e76142-${name}.json`), 'utf8'))
+  return JSON.parse(readFileSync(join(import.meta.dirname, `fixtures/9b263ad3-${name}.json`), 'utf8'))
 }
 
 it.each(Object.entries(recorded<string>('wire')))(
-  'a message between nodes has the same bytes as in an older release (c5e76142): %s',
+  'a message between nodes has the same bytes as in an older release (9b263ad3): %s',
   (name, hex) => {
     const sample =
       samples.get(name) ?? assert.fail(`Released nodes send the ${name}, so its sample must stay.`)
@@ -22,20 +22,9 @@ it.each(Object.entries(recorded<string>('wire')))(
   },
 )
 
-it('a node writes the JSON files in its data directory in the same format as an older release (c5e76142)', async () => {
+it('a node writes the JSON files in its data directory in the same format as an older release (9b263ad3)', async () => {
   const today = await jsonFilesOf(join(import.meta.dirname, '../..'))
-  // The current code adds a time to the label, which c5e76142 ignores. A file's checksum covers all its
-  // fields, so it differs too.
-  const restored = { label: '2026-12-29', at: expect.any(String), crc32: expect.any(String) }
-  // After losing its log, c5e76142 skips fewer incarnations than the current code, but it reads any number.
-  const rebuilding = {
-    boot: expect.any(Number),
-    why: 'why',
-    aside: 'log.damaged-1',
-    crc32: expect.any(String),
-  }
-  const changed = { 'a restored copy': { restored }, 'a lost log': { rebuilding } }
-  for (const [situation, files] of Object.entries({ ...recorded('files'), ...changed }))
+  for (const [situation, files] of Object.entries(recorded('files')))
     expect(today[situation], situation).toEqual(files)
 })
 

@@ -1,12 +1,11 @@
 // Lists the public surface of a checkout, one fact per line: routes with their fields, commands with their
 // flags, metrics and exports.
 
-import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Command } from 'commander'
-import type { startOpenApiFixture } from '../api/openapi-fixture.ts'
 import { dereferenced } from '../support/openapi-requests.ts'
+import { entryFilesOf } from './type-fields.ts'
 
 type Json = { readonly [name: string]: Json | undefined }
 
@@ -16,7 +15,10 @@ type Json = { readonly [name: string]: Json | undefined }
  */
 export async function surfaceOf(root: string): Promise<readonly string[]> {
   const program: typeof import('../../src/cli/program.ts') = await import(join(root, 'src/cli/program.ts'))
-  const fixture = await startFixtureOf(root)
+  const server: typeof import('../api/openapi-fixture.ts') = await import(
+    join(root, 'test/api/openapi-fixture.ts')
+  )
+  const fixture = await server.startOpenApiFixture({ isEmpty: true })
   try {
     const document = await fixture.send({ method: 'GET', path: '/openapi.json' })
     const metrics = await fixture.send({ method: 'GET', path: '/metrics' })
@@ -30,15 +32,6 @@ export async function surfaceOf(root: string): Promise<readonly string[]> {
   } finally {
     await fixture.close()
   }
-}
-
-/** Starts the checkout's own test server. Releases up to 0.4.0 have that fixture under an older name. */
-async function startFixtureOf(root: string): ReturnType<typeof startOpenApiFixture> {
-  const olderFile = join(root, 'test/api/document-bed.ts')
-  const start: typeof startOpenApiFixture = existsSync(olderFile)
-    ? (await import(olderFile)).makeDocumentBed
-    : (await import(join(root, 'test/api/openapi-fixture.ts'))).startOpenApiFixture
-  return start({ isEmpty: true })
 }
 
 /** A no-op callback. The command line is only inspected and never run, so it reports no error and no exit. */
@@ -94,11 +87,8 @@ function* commandFacts(command: Command, path: string): Generator<string> {
 }
 
 async function packageFacts(root: string): Promise<readonly string[]> {
-  const { exports } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as Json
   const facts: string[] = []
-  for (const [entry, { types }] of entriesOf(exports)) {
-    if (types === undefined) continue
-    const source = join(root, String(types).replace('dist', 'src').replace('.d.ts', '.ts'))
+  for (const [entry, source] of entryFilesOf(root)) {
     for (const name of await exportsOf(source)) facts.push(`export ${entry} ${name}`)
   }
   return facts

@@ -29,27 +29,33 @@ const releases = [
 /**
  * The releases that support a history. A repair of n1 ends while the other members are still old, and a
  * repair of n3 lasts until the version switch. 0.2.0 can exit with status 13 if it stops during a range
- * delete, so it is stopped between two range deletes. A 0.4.0 cluster has command version 9 from its start.
- * Its upgrade is first held and rolled back.
+ * delete, so it is stopped between two range deletes. From 0.4.0 on, a cluster has at least command version 9
+ * from its start, and its upgrade is first held and rolled back.
  */
 const withHistory = [
   {
     commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df',
     repaired: 'n1',
     stopsDuringRanges: false,
-    hasVersion9: false,
+    commandVersion: 7,
   },
   {
     commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3',
     repaired: 'n3',
     stopsDuringRanges: true,
-    hasVersion9: false,
+    commandVersion: 8,
   },
   {
     commit: 'c5e7614211fe64df4c6e33d1c641917bcc5b5803',
     repaired: 'n1',
     stopsDuringRanges: true,
-    hasVersion9: true,
+    commandVersion: 9,
+  },
+  {
+    commit: '9b263ad3de47d38e3be279bcf047b73fb247ba36',
+    repaired: 'n3',
+    stopsDuringRanges: true,
+    commandVersion: 10,
   },
 ]
 
@@ -470,7 +476,8 @@ it.each(releases)(
 
 it.each(withHistory)(
   'replicas with history, leases and quotas stay identical at every step of a rolling upgrade from an older release: $commit',
-  async ({ commit, repaired, stopsDuringRanges, hasVersion9 }) => {
+  async ({ commit, repaired, stopsDuringRanges, commandVersion }) => {
+    const hasVersion9 = commandVersion >= 9
     const { main } = executableOf(commit)
     await using cluster = await createProcessCluster({ settings })
     const usage = new Usage(cluster)
@@ -510,7 +517,7 @@ it.each(withHistory)(
       await rotate()
       await usage.moving()
       const holders = cluster.ids.map((id) => ({ id, reason: 'setting' }))
-      expect((await admin.cluster()).upgrade).toMatchObject({ commandVersion: 9, wayBack: 'open', holders })
+      expect((await admin.cluster()).upgrade).toMatchObject({ commandVersion, wayBack: 'open', holders })
       await rollout.restartAll({ main, threads: defaultThreads })
       await large.check(cluster)
     }

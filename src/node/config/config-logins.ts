@@ -27,6 +27,8 @@ export type Issuer =
       readonly type: 'kubernetes'
       readonly apiServer: string | undefined
       readonly serviceAccountDirectory: string
+      /** The same directory, under its name in 0.4.0, for programs that read the result of `loadConfig`. */
+      readonly account: string
     }
 
 type ClaimConditions = readonly (readonly [claim: string, values: readonly string[]])[]
@@ -109,11 +111,8 @@ const nonEmptyTextRule: TextRule = { expected: 'a text that is not empty', test:
 export function kubernetesIssuerOf(env: Environment): Extract<Issuer, { type: 'kubernetes' }> {
   const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port = '443' } = env
   const apiServer = host === '' ? undefined : `https://${host.includes(':') ? `[${host}]` : host}:${port}`
-  return {
-    type: 'kubernetes',
-    apiServer,
-    serviceAccountDirectory: '/var/run/secrets/kubernetes.io/serviceaccount',
-  }
+  const directory = '/var/run/secrets/kubernetes.io/serviceaccount'
+  return { type: 'kubernetes', apiServer, serviceAccountDirectory: directory, account: directory }
 }
 
 /** Returns the valid rules, and reports an error to `reader` for each invalid rule. */
@@ -153,8 +152,6 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
     'share',
   ])
   if (fields === undefined) return undefined
-  for (const field of [fields.keys, fields.audienceClaim, fields.contains, fields.share])
-    reader.recordKeyUnknownToPreviousRelease(field)
   const name = reader.text(fields.name, nameRule)
   const issuer = readIssuer(reader, fields, env)
   const audience = reader.text(fields.audience, nonEmptyTextRule)
@@ -223,7 +220,6 @@ function readGrants(reader: ConfigReader, field: ConfigValue): readonly Grant[] 
   return items.flatMap((item) => {
     const grant = readGrant(reader, item)
     const prefix = grant?.prefix ?? ''
-    if (prefix.includes(encodedSubjectPlaceholder)) reader.recordKeyUnknownToPreviousRelease(item)
     const longestPrefix = prefix
       .replaceAll(`${subjectPlaceholder}/`, `${'x'.repeat(loginLimits.subjectBytes)}/`)
       .replaceAll(`${encodedSubjectPlaceholder}/`, `${'%00'.repeat(loginLimits.subjectBytes)}/`)

@@ -16,7 +16,7 @@ import {
   type Scalar,
   type YAMLParseError,
 } from 'yaml'
-import { formatDuration, parseDuration, withOneUnit } from '../../protocol/duration.ts'
+import { formatDuration, parseDuration } from '../../protocol/duration.ts'
 
 /** A place in the YAML file, with the value at that place. `node` is undefined if the value is missing. */
 export type ConfigValue = {
@@ -289,10 +289,7 @@ export class ConfigReader {
   /** Reads an optional duration, and returns it in milliseconds. */
   duration(field: ConfigValue, bounds: Bounds): number | undefined {
     const expected = `a duration from ${formatDuration(bounds.min)} to ${formatDuration(bounds.max)}, written like 100ms, 1s or 5m`
-    return this.optional(field, expected, (text) => {
-      if (withOneUnit(text) !== text) this.recordKeyUnknownToPreviousRelease(field)
-      return valueIfWithinBounds(parseDuration(text), bounds)
-    })
+    return this.optional(field, expected, (text) => valueIfWithinBounds(parseDuration(text), bounds))
   }
 
   /** Records an error of the form "expected ..., found ...". */

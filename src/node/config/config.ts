@@ -282,7 +282,6 @@ const atomicKeyBounds = { min: operationLimits.operations, max: formatLimits.ran
 
 function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['limits'] {
   const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes', 'atomicKeys'])
-  reader.recordKeyUnknownToPreviousRelease(fields.atomicKeys)
   const valueBytes = reader.integer(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaults.valueBytes
   // The default limit on the body of a batch request must have space for the largest value. Clients need a
   // batch request even for a single value if its key is too long for a URL.

@@ -49,10 +49,10 @@ function minimalConfig(more = ''): string {
 }
 
 describe('a valid configuration', () => {
-  test('lists the settings of a configuration file that the previous release would not understand', () => {
+  test('does not list settings that the previous release understands as new', () => {
     const more =
       'limits: { keyBytes: 100, atomicKeys: 5000 }\nraft: { election: 1s500ms, heartbeat: 100ms }\n'
-    expect(load(minimalConfig(more)).newKeys).toEqual(['limits.atomicKeys', 'raft.election'])
+    expect(load(minimalConfig(more)).newKeys).toEqual([])
   })
 
   test('fills in all defaults for a minimal configuration file', () => {

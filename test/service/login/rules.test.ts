@@ -29,7 +29,7 @@ it('a login rule in cluster.yml is parsed with its defaults, and claim values su
     '- { name: pods, issuer: kubernetes, audience: a, require: { id: 007, ref: [a, b] }, stores: [carts], forget: 1h, share: 0.5% }'
   expect(read(text, { KUBERNETES_SERVICE_HOST: '::1', KUBERNETES_SERVICE_PORT: '9' })).toEqual({
     errors: [],
-    newKeys: ['logins[0].share'],
+    newKeys: [],
     rules: [
       {
         name: 'pods',
@@ -37,6 +37,7 @@ it('a login rule in cluster.yml is parsed with its defaults, and claim values su
           type: 'kubernetes',
           apiServer: 'https://[::1]:9',
           serviceAccountDirectory: expect.stringMatching(/serviceaccount$/),
+          account: expect.stringMatching(/serviceaccount$/),
         },
         audience: 'a',
         audienceClaim: 'aud',
@@ -107,11 +108,11 @@ it('refuses two login rules with the same name, and more than 100 rules', () => 
   expect(read(JSON.stringify(many)).errors).toEqual([expect.stringContaining('at most 100 rules')])
 })
 
-it('the config parser lists the settings of a login rule that the previous release would not understand', () => {
+it('the config parser lists no setting of a login rule as new, because the previous release understands all', () => {
   const fields = { issuer: 'any', keys: web.issuer, audienceClaim: 'azp', contains: { groups: 'staff' } }
   const { errors, newKeys } = read(JSON.stringify([{ ...web, ...fields, ...withPrefix('{sub:encoded}/') }]))
   expect(errors).toEqual([])
-  expect(newKeys).toEqual(['keys', 'audienceClaim', 'contains', 'stores[0]'].map((key) => `logins[0].${key}`))
+  expect(newKeys).toEqual([])
 })
 
 describe('the warnings about login rules', () => {
@@ -159,7 +160,7 @@ describe('the warnings about login rules', () => {
   it("warns if a Kubernetes login rule uses the API server's default audience", async () => {
     const serviceAccountDirectory = await mkdtemp(join(tmpdir(), 'trivet-account-'))
     onTestFinished(() => rm(serviceAccountDirectory, { recursive: true }))
-    const issuer = { type: 'kubernetes', apiServer: undefined, serviceAccountDirectory } as const
+    const issuer = { type: 'kubernetes', apiServer: undefined, serviceAccountDirectory, account: '' } as const
     const rules = read(JSON.stringify([web])).rules.map((rule) => ({ ...rule, issuer }))
     expect(await warningsAboutLoginRules(rules)).toEqual([])
     for (const [aud, count] of [

@@ -1,0 +1,20 @@
+// Checks that the exported types still have every field of the last release. New fields are allowed.
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { ExportedTypes } from './type-fields.ts'
+
+it('every field of a type that the exports of an older release (9b263ad3) reach still exists', () => {
+  const released = readFileSync(join(import.meta.dirname, 'fixtures/9b263ad3-fields.txt'), 'utf8')
+  using today = new ExportedTypes(join(import.meta.dirname, '../..'))
+  expect(
+    released
+      .trimEnd()
+      .split('\n')
+      .flatMap((line) => today.missingFields(line)),
+  ).toEqual([])
+  // 0.4.0 has the field `account`, which 0.5.0 lacks.
+  const issuer = './node ClusterConfig .logins [] .issuer'
+  expect(today.missingFields(`${issuer}: account invented`)).toEqual([`${issuer} .invented`])
+})
