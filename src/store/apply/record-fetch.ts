@@ -27,7 +27,7 @@ import {
 import { isPointer } from '../values/value-pointer.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
 import type { ReadAhead, ReadAheadLookup } from './read-ahead.ts'
-import type { ReadContext } from './steps.ts'
+import type { LocatedKey, ReadContext } from './steps.ts'
 import { checkedMetadataOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
 
 export type RecordSource = {
@@ -98,6 +98,8 @@ export type FetchedRows = {
    * range: the command, one of its operations, or a script's listing.
    */
   readonly ranges: ReadonlyMap<object, FetchedRange>
+  /** For a transaction: the location of the key of each operation and condition whose store exists. */
+  readonly locationsByPart?: ReadonlyMap<object, LocatedKey>
   readonly hiddenRows?: Readonly<HiddenRows> | undefined
   /** For a trim or a purge: the history rows that the command changes. */
   readonly historyEdit?: PlannedHistoryEdit | undefined
@@ -187,6 +189,7 @@ export class RecordFetch {
   readonly records = new Map<string, FetchedRecord>()
   readonly explicitKeyLocations: RowLocation[] = []
   readonly ranges = new Map<object, FetchedRange>()
+  readonly locationsByPart = new Map<object, LocatedKey>()
   hiddenRows: HiddenRows | undefined
   readonly #source: RecordSource
   readonly #timeSlice: TimeSlice

@@ -95,13 +95,41 @@ export function outcomeSize(outcome: Outcome): number {
   return 8 + bodySize(outcome)
 }
 
+/**
+ * The bytes of the results of large transactions, because every flush measures and writes a kept outcome
+ * again. For fewer results, an entry here would take more memory than the results themselves.
+ */
+const encodedResults = new WeakMap<readonly OperationResult[], Buffer>()
+const minResultsToCache = 32
+
+function cachedBytesOf(results: readonly OperationResult[]): Buffer | undefined {
+  if (results.length < minResultsToCache) return undefined
+  let bytes = encodedResults.get(results)
+  if (bytes === undefined) {
+    bytes = Buffer.alloc(resultsSize(results))
+    writeResults(bytes, results, 0)
+    encodedResults.set(results, bytes)
+  }
+  return bytes
+}
+
+function resultsSize(results: readonly OperationResult[]): number {
+  return results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
+}
+
+function writeResults(row: Buffer, results: readonly OperationResult[], start: number): number {
+  let at = row.writeUInt16BE(results.length, start)
+  for (const result of results.map(withoutItem)) at = writeBody(row, result, writeHeader(row, result, at))
+  return at
+}
+
 function bodySize(outcomeOrResult: OutcomeOrResult): number {
   if (outcomeOrResult.type === 'refused') {
     const { code, field, index } = outcomeOrResult
     return 7 + code.length + (field === undefined ? 0 : 1 + field.length) + (index === undefined ? 0 : 2)
   }
   if (outcomeOrResult.type === 'transaction')
-    return outcomeOrResult.results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
+    return cachedBytesOf(outcomeOrResult.results)?.length ?? resultsSize(outcomeOrResult.results)
   const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
   if (numericField !== undefined) return bytesByNumberFormat[numericField[1]]
   const body = bodyFieldName && fieldOf(outcomeOrResult, bodyFieldName)
@@ -128,10 +156,10 @@ function writeHeader(row: Buffer, outcomeOrResult: OutcomeOrResult, start: numbe
 function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number): number {
   if (outcomeOrResult.type === 'refused') return writeRefusal(row, outcomeOrResult, start)
   if (outcomeOrResult.type === 'transaction') {
-    let at = row.writeUInt16BE(outcomeOrResult.results.length, start)
-    for (const result of outcomeOrResult.results.map(withoutItem))
-      at = writeBody(row, result, writeHeader(row, result, at))
-    return at
+    const bytes = cachedBytesOf(outcomeOrResult.results)
+    return bytes === undefined
+      ? writeResults(row, outcomeOrResult.results, start)
+      : start + bytes.copy(row, start)
   }
   const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
   if (numericField !== undefined) {

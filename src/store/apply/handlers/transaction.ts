@@ -44,8 +44,9 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
   if ([conditions, then, elseBranch].some(({ length }) => length > limit))
     return refused('invalid-request', { limit })
   const view = new TransactionView(transaction.token, context)
-  if (conditions.some((condition) => view.locate(condition) === undefined)) return refused('no-such-store')
-  const succeeded = areConditionsMet(transaction, state, fetchedRows.records)
+  if (conditions.some((condition) => !fetchedRows.locationsByPart?.has(condition)))
+    return refused('no-such-store')
+  const succeeded = areConditionsMet(transaction, state, fetchedRows)
   // The revision increases only if an operation needs a new revision. Reading keys and extending TTLs do not.
   let { revision } = state
   const results: OperationResult[] = []
@@ -79,10 +80,10 @@ function permitsConditions(principal: Principal, conditions: readonly Transactio
 export function areConditionsMet(
   transaction: Transaction,
   readContext: ReadContext,
-  records: FetchedRows['records'],
+  { records, locationsByPart }: Pick<FetchedRows, 'records' | 'locationsByPart'>,
 ): boolean {
   return transaction.if.every((condition) => {
-    const location = locateKey(condition, transaction.token, readContext)
+    const location = locationsByPart?.get(condition)
     return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
   })
 }
@@ -141,12 +142,8 @@ class TransactionView {
     this.#context = context
   }
 
-  locate(target: { readonly store: string; readonly key: Uint8Array }): LocatedKey | undefined {
-    return locateKey(target, this.#token, this.#context.state)
-  }
-
   runOperation(operation: KeyOperation): OperationResult | Refusal {
-    const location = this.locate(operation)
+    const location = this.#context.fetchedRows.locationsByPart?.get(operation)
     if (location === undefined) return { type: 'refused', code: 'no-such-store' }
     const { store, name } = location
     const pendingRecord = this.#pendingByRowName.get(name)
@@ -218,7 +215,11 @@ class TransactionView {
   *deletePrefix(
     operation: Extract<Operation, { type: 'deletePrefix' }>,
   ): Generator<void, OperationResult | Refusal> {
-    const prefixLocation = this.locate({ store: operation.store, key: operation.prefix })
+    const prefixLocation = locateKey(
+      { store: operation.store, key: operation.prefix },
+      this.#token,
+      this.#context.state,
+    )
     if (prefixLocation === undefined) return { type: 'refused', code: 'no-such-store' }
     const range = this.#context.fetchedRows.ranges.get(operation)
     assert(range !== undefined, 'The range of every prefix delete must be fetched')
