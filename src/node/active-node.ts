@@ -221,6 +221,7 @@ export class ActiveNode {
         void this.#expiryProposer.tick()
       },
       rebuilding: storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId),
+      peersWithWatchers: () => clusterView.peersWithWatchers(),
       areDisksFull: () => spaceMonitor.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),
       installSnapshot: (base) => this.supervisor.install(base),

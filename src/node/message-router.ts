@@ -51,6 +51,7 @@ export class MessageRouter {
    * which always change. Undefined forces the next status to be sent.
    */
   #lastSentStatus: string | undefined
+  #hasAnnouncedWatchers = false
 
   constructor(deps: MessageRouterDependencies) {
     this.#deps = deps
@@ -163,6 +164,7 @@ export class MessageRouter {
       ...(memberAhead !== undefined && isName(memberAhead) && { witness: memberAhead }),
       ...(machine === undefined && { stateless: true }),
       ...(dataDirectory.length <= maxDataPathLength && { data: dataDirectory }),
+      ...(this.#deps.watchHub.size > 0 && { hasWatchers: true }),
       load: load.loads,
       disk: diskMonitor.report,
       // Send the leader only if its name is known, because the schema of this field accepts a name but no
@@ -219,6 +221,12 @@ export class MessageRouter {
     if (status !== undefined) this.#broadcastStatus(status)
   }
 
+  /** Tells the leader that this node has watchers now, unless the last status has said so. */
+  announceWatchers(): void {
+    const status = this.#hasAnnouncedWatchers ? undefined : this.status
+    if (status !== undefined) this.#broadcastStatus(status)
+  }
+
   /** Asks a member for its usage by token. Resolves with undefined if the member does not respond in time. */
   async askUsage(peer: MemberId): Promise<UsageByToken | undefined> {
     const { transport, members, logger } = this.#deps
@@ -234,6 +242,7 @@ export class MessageRouter {
   }
 
   #broadcastStatus(status: StatusMessage): void {
+    this.#hasAnnouncedWatchers = status.hasWatchers === true
     const { transport, members } = this.#deps
     for (const peer of members.statusRecipients) if (peer !== transport.self) transport.send(peer, status)
   }

@@ -172,6 +172,7 @@ const messages: Readonly<Record<string, PeerMessage>> = {
     load: { reads: { perSecond: 1.5, p50: 2, p99: 3 }, writes: { perSecond: 4, p50: 5, p99: 6.5 } },
     disk: { isSick: true, writeMs: { log: 7, state: 8 } },
   },
+  'status of a node with watchers': { ...shortStatus, hasWatchers: true },
   'status with the fields of 0.5.0': {
     ...shortStatus,
     holdUpgrade: true,

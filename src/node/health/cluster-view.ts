@@ -113,6 +113,13 @@ export class ClusterView {
     return this.#recentStatus(peer)?.status
   }
 
+  /** The peers whose clients watch keys, according to their last statuses. */
+  peersWithWatchers(): MemberId[] {
+    const peers: MemberId[] = []
+    for (const [peer, { status }] of this.#statusByPeer) if (status.hasWatchers === true) peers.push(peer)
+    return peers
+  }
+
   /** Returns the data directory that the member has last reported, even if the member is down now. */
   dataDirectory(peer: MemberId): string | undefined {
     return this.#statusByPeer.get(peer)?.status.data

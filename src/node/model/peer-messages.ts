@@ -119,6 +119,8 @@ export const statusShape = closedObject({
    * the sender has no estimate.
    */
   time: Type.Optional(uint53),
+  /** True if clients watch keys at the sender, so the leader should tell it of each commit at once. */
+  hasWatchers: Type.Optional(Type.Boolean()),
   freeBytes: uint53,
   alarms: Type.Array(shortText, { maxItems: 64 }),
   /** The addresses that the sender announces for clients and for peers. */

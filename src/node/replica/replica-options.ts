@@ -68,6 +68,8 @@ export type ReplicaOptions = {
    * then refuses forwarded commands that enlarge the state (rule 27).
    */
   readonly areDisksFull: () => boolean
+  /** The peers that wait for every commit, because their clients watch keys. */
+  readonly peersWithWatchers?: (() => readonly MemberId[]) | undefined
   /**
    * Called when the leader's log begins after the end of this node's log, so the node needs a snapshot that
    * reaches at least `index`.

@@ -29,6 +29,8 @@ export type WatchedState = ReadableState & Pick<StateMachine, 'follow'>
 const defaults = {
   /** Resolves when the rows of expired keys have been removed, so that a snapshot contains no expired key. */
   removeExpiredRows: () => Promise.resolve(),
+  /** Called when a node without watchers gets one. */
+  onFirstWatcher: (): void => {},
   /** How many bytes of events may wait in the outbox of one slow watcher. */
   outboxBytes: 4 * 1024 * 1024,
   /** How many bytes of events may wait in all outboxes together. The largest possible value fits. */
@@ -430,6 +432,7 @@ export class WatchHub {
   #updateWatcherIndexes(watcher: Watcher, change: 'add' | 'delete'): void {
     const { store, query } = watcher
     this.#watchers[change](watcher)
+    if (change === 'add' && this.#watchers.size === 1) this.#options.onFirstWatcher()
     this.#watchersByToken[change](query.token, watcher)
     if (watcher.subject !== undefined) this.#watchersBySubject[change](watcher.subject, watcher)
     this.#watchersByStore[change](store, watcher)

@@ -33,6 +33,8 @@ export type ProposerOptions = {
   readonly send: (to: MemberId, message: PeerMessage) => boolean
   /** Whether too few voters have enough free disk space for a quorum, as far as this leader knows. */
   readonly areDisksFull: () => boolean
+  /** The peers that wait for every commit, because their clients watch keys. */
+  readonly peersWithWatchers?: (() => readonly MemberId[]) | undefined
   /** Returns the highest command version that every member understands. */
   readonly commandVersion: () => number
   /** Returns the timestamp for the next log entry. */
@@ -224,6 +226,7 @@ export class Proposer {
   #append(batches: readonly CommandBatch[]): void {
     const { self, clock, logTime, bounds } = this.#options
     const peersAwaitingCommit = batches.map(({ peer }) => peer).filter((peer) => peer !== self)
+    peersAwaitingCommit.push(...(this.#options.peersWithWatchers?.() ?? []))
     for (const entryBatches of splitIntoLogEntries(batches, bounds.entryBytes)) {
       const entryData = encodeEntryData({ time: logTime(), batches: entryBatches })
       const proposal = this.#raft.propose(entryData, peersAwaitingCommit)
