@@ -1,9 +1,12 @@
 // Upgrades a cluster from each released version, node by node, while clients use it. The clients must not
 // notice the upgrade, and all replicas must agree.
 
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert, beforeAll, expect, it } from 'vitest'
 import { type Client, check, connect, op, type Store, TrivetError } from '../../src/sdk/index.ts'
+import { type Digest, digestOf } from '../../src/store/rows/rows.ts'
 import { decodeValue, encodeValue, maxValueBytes, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { freePorts } from '../support/ports.ts'
@@ -18,6 +21,7 @@ import {
 import { countHotKey } from '../system/integration/hot-key.ts'
 import { lost, Writers } from '../system/integration/load.ts'
 import { kills, Rollout, report, seconds } from '../system/integration/rollout.ts'
+import { metaOf } from './packed-directory.ts'
 import { bundleRelease, checkOutRelease, type Release } from './release.ts'
 import { expectVersion7Refused, useVersion7 } from './version-7.ts'
 
@@ -106,6 +110,7 @@ class Usage {
   readonly #unwatch = new AbortController()
   #watching: Promise<void> = Promise.resolve()
   #lastWork: Promise<unknown> = Promise.resolve()
+  #pause: Promise<unknown> | undefined
   readonly #cluster: ProcessCluster
 
   constructor(cluster: ProcessCluster) {
@@ -217,6 +222,13 @@ class Usage {
     await promise
   }
 
+  /** Runs `work`, during which the clients begin no new round. */
+  pauseFor<T>(work: () => Promise<T>): Promise<T> {
+    const done = work()
+    this.#pause = done.catch(() => 'the caller gets the error')
+    return done
+  }
+
   /** Resolves once the clients have made 50 more increments. */
   async moving(): Promise<void> {
     const before = this.increments
@@ -239,6 +251,7 @@ class Usage {
       while (!this.#stop.signal.aborted) {
         await run().catch((error: unknown) => this.#failed(what, error))
         await pace(this.#cluster)
+        await this.#pause
       }
     }
     this.#running.push(running())
@@ -318,26 +331,28 @@ async function useAll(client: Client, name: string): Promise<void> {
   await client.dropStore(name)
 }
 
-/** Returns each node's state digest at the same log index, which comes after all earlier writes. */
-async function digests(cluster: ProcessCluster, client: Client): Promise<readonly unknown[]> {
-  const store = await client.open('default')
-  const own = async (id: string) => (await cluster.fetchClusterStatus(id)).members.find(({ self }) => self)
-  const from = Math.max(
-    ...(await Promise.all(cluster.ids.map(own))).map((member) => member?.lastApplied ?? 0),
-  )
-  return eventually(
-    'all nodes to tell the digest of one entry',
-    async () => {
-      // Writes more entries, because nodes record a digest only every 1,024 entries.
-      for (let at = 0; at < 50; at++) await store.set('on', String(at))
-      const told = (await Promise.all(cluster.ids.map(own))).map((member) => member?.digest)
-      const [index] = told.map((digest) => digest?.index ?? 0)
-      return index !== undefined && index > from && told.every((digest) => digest?.index === index)
-        ? told.map((digest) => digest?.digest)
-        : undefined
-    },
-    seconds,
-  )
+/**
+ * Returns each node's state digest at the same log index, which comes after all earlier writes. The clients
+ * must be idle. The digests come from the nodes' disks, because a status has one only every 1,024 entries.
+ */
+async function digests(cluster: ProcessCluster, client: Client): Promise<readonly string[]> {
+  const { revision } = await client.store('default').set('on', '')
+  const writtenDigestOf = async (id: string) => {
+    const { data } = cluster.node(id)
+    const states = (await readdir(data)).filter((name) => /^state-\d+$/.test(name))
+    expect(states, id).toHaveLength(1)
+    const meta = (await metaOf(join(data, ...states))) ?? assert.fail(`${id} has no state`)
+    expect(meta.revision, id).toBeGreaterThanOrEqual(revision)
+    expect(meta.unfinished, id).toBeUndefined()
+    return digestOf(meta)
+  }
+  let written: readonly Digest[] = []
+  const readAtOneIndex = async () => {
+    written = await Promise.all(cluster.ids.map(writtenDigestOf))
+    expect(new Set(written.map(({ index }) => index)).size).toBe(1)
+  }
+  await eventually(readAtOneIndex, { seconds, pauseMs: 300 })
+  return written.map(({ digest }) => digest)
 }
 
 /** The keys of the default store in this node's local state, except for the keys that keep expiring. */
@@ -461,6 +476,14 @@ it.each(releases)(
     expect(await (await admin.open('default')).getText('counter')).toBe(String(increments))
     expect(watched).toEqual(Array.from({ length: increments }, (_, at) => at + 1))
 
+    // The windows must expire first, because the nodes are dumped at slightly different times.
+    for (const id of cluster.ids)
+      await eventually(
+        'the windows to expire',
+        async () => ![...(await dumpOf(cluster, id)).keys()].some((key) => key.startsWith('window-')),
+        seconds,
+        100,
+      )
     const [digest, ...others] = await digests(cluster, admin)
     expect(others).toEqual([digest, digest])
     const dumps = await Promise.all(cluster.ids.map((id) => dumpOf(cluster, id)))
@@ -539,7 +562,7 @@ it.each(withHistory)(
         () => (usage.pastRounds > before + 3 || usage.failures.length > 0 ? true : undefined),
         seconds,
       )
-      const [digest, ...others] = await digests(cluster, admin)
+      const [digest, ...others] = await usage.pauseFor(() => digests(cluster, admin))
       report(`${at + 1} of 3 upgraded, ${usage.pastRounds} rounds, digests ${[digest, ...others].join(' ')}`)
       expect(others).toEqual([digest, digest])
     }
