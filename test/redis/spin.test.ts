@@ -3,6 +3,7 @@
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { secrets } from '../support/bootstrap.ts'
 import type { FakeNode } from '../support/fake-node.ts'
+import { textOf } from '../support/manual-blocks.ts'
 import { type RespClient, startNode, startTrivet, type TestServer } from '../support/resp-client.ts'
 
 let node: FakeNode
@@ -87,3 +88,36 @@ it('a WATCH/MULTI/EXEC from a client of the Spin framework may wait over ten sec
   expect(await waitsLong(spin, ['MSET m1 a m2 b'])).toBe(false)
   expect(await waitsLong(other, swap)).toBe(false)
 })
+
+it.each(['before', 'after'])(
+  "the manual's retry after cas-failed applies a change once, if the swap in doubt arrives %s another writer's",
+  async (order) => {
+    const start = textOf('docs/spin.md', 'A swap reports `cas-failed`, but was written', 'json')
+    await other.send(['SET', 'account', start])
+    const read = async (client: RespClient) => JSON.parse(String(await client.send('GET account')).slice(1))
+    /** Follows the manual up to the swap's EXEC. Returns false if the change is applied already. */
+    async function prepareSwap(client: RespClient, id: string): Promise<boolean> {
+      await client.send('WATCH account')
+      const { balance, applied } = await read(client)
+      if (applied.includes(id)) return false
+      await client.send('MULTI')
+      await client.send([
+        'SET',
+        'account',
+        JSON.stringify({ balance: balance + 5, applied: [...applied, id] }),
+      ])
+      return true
+    }
+    /** Ignores the reply to each swap, as if Spin had reported `cas-failed`. */
+    async function pay(id: string): Promise<void> {
+      const client = await server.open('default+spin')
+      while (await prepareSwap(client, id)) await client.send('EXEC')
+    }
+    await prepareSwap(spin, 'first')
+    if (order === 'before') await spin.send('EXEC')
+    await pay('second')
+    await Promise.all(['first', 'third', 'fourth'].map(pay))
+    if (order === 'after') await spin.send('EXEC')
+    expect((await read(other)).balance).toBe(JSON.parse(start).balance + 20)
+  },
+)
