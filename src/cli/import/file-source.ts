@@ -2,6 +2,7 @@
 
 import { convertToUtf8 } from '../../node/config/text-bytes.ts'
 import { type Input, peek } from '../input.ts'
+import { warnOfUndecodedBase64 } from './base64.ts'
 import { csvRows } from './csv.ts'
 import { jsonSource } from './json.ts'
 import {
@@ -80,9 +81,12 @@ export async function fileSource(
     throw new Error(
       'The input is empty: check the command that wrote it, or use --format ndjson to allow that.',
     )
-  if (format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(leadingText)))
-    return { format: 'csv', rows: csvRows(chunks, leadingText, options.ignoreColumn) }
-  return jsonSource(chunks, format, losses, now)
+  const source: ImportSource =
+    format === 'csv' || (format === undefined && !/^\s*([{[]|$)/.test(leadingText))
+      ? { format: 'csv', rows: csvRows(chunks, leadingText, options.ignoreColumn) }
+      : await jsonSource(chunks, format, losses, now)
+  const isEncodingKnown = format !== undefined || ['etcd', 'consul', 'cloudflare'].includes(source.format)
+  return isEncodingKnown ? source : { ...source, rows: warnOfUndecodedBase64(source.rows, losses) }
 }
 
 /**

@@ -2,6 +2,7 @@
 // stored exactly as it is written.
 
 import { type JsonRules, JsonScanner } from '../../api/codec/json-scan.ts'
+import { decodeBase64 } from './base64.ts'
 import type { JsonRecord } from './json-records.ts'
 import {
   type ClusterClock,
@@ -41,6 +42,8 @@ const trivetFields = [...commonFields, 'revision', 'size']
 export const cloudflareFields = ['base64', 'expiration', 'expiration_ttl', 'metadata']
 const plainJsonFields = [...commonFields, ...cloudflareFields]
 const consulFields = ['key', 'flags', 'value', 'namespace', 'partition']
+/** The fields of Consul's HTTP listing, `GET /v1/kv/?recurse`, that its export lacks. */
+const consulListingFields = ['CreateIndex', 'ModifyIndex', 'LockIndex', 'Session']
 const etcdFields = ['key', 'value', 'create_revision', 'mod_revision', 'version', 'lease']
 
 /**
@@ -131,7 +134,8 @@ function readSeconds(record: JsonRecord, name: string): number | undefined {
 function consulReader(losses: ImportLosses): RecordReader {
   let firstPartitionAndNamespace: string | undefined
   return {
-    read: (record) => {
+    read: (givenRecord) => {
+      const record = 'Key' in givenRecord.fields ? asConsulExport(givenRecord) : givenRecord
       const { fields, location } = record
       const key = readKey(record, consulFields)
       const partitionAndNamespace = `${fields['partition']}/${fields['namespace']}`
@@ -147,6 +151,16 @@ function consulReader(losses: ImportLosses): RecordReader {
       }
     },
   }
+}
+
+/** Converts a record of Consul's HTTP listing to the form that `consul kv export` writes. */
+function asConsulExport(record: JsonRecord): JsonRecord {
+  const fields = new Map<string, unknown>()
+  for (const [name, value] of Object.entries(record.fields)) {
+    if (fields.has(name.toLowerCase())) throw rowError(record.location, `has the field "${name}" twice`)
+    if (!consulListingFields.includes(name)) fields.set(name.toLowerCase(), value)
+  }
+  return { ...record, fields: Object.fromEntries(fields) }
 }
 
 function etcdReader(losses: ImportLosses): RecordReader {
@@ -169,8 +183,9 @@ function etcdReader(losses: ImportLosses): RecordReader {
       const key = losses.decodeKey(readBase64(record, 'key'))
       if (key === undefined) return undefined
       if (Number(fields['lease'] ?? 0) !== 0) losses.countDroppedAttribute('lease')
-      // etcd omits the field `value` if the value is empty.
-      return { key, value: 'value' in fields ? readBase64(record, 'value') : Buffer.alloc(0), ttl: 'none' }
+      // etcd omits the field `value` if the value is empty, and `jq` turns a missing field into null.
+      const isEmpty = (fields['value'] ?? null) === null
+      return { key, value: isEmpty ? Buffer.alloc(0) : readBase64(record, 'value'), ttl: 'none' }
     },
   }
 }
@@ -227,16 +242,6 @@ function readBase64(record: JsonRecord, name: string, advice = ''): Buffer {
   const bytes = decodeBase64(record.fields[name])
   if (bytes === undefined) throw fieldError(record, name, `base64${advice}`)
   return bytes
-}
-
-/**
- * Decodes canonical base64, and returns undefined for anything else. Node's decoder alone would skip unknown
- * characters.
- */
-export function decodeBase64(value: unknown): Buffer | undefined {
-  if (typeof value !== 'string') return undefined
-  const bytes = Buffer.from(value, 'base64')
-  return bytes.toString('base64') === value ? bytes : undefined
 }
 
 function fieldError({ location }: JsonRecord, name: string, expected: string): Error {

@@ -3,7 +3,8 @@
 import { isUtf8 } from 'node:buffer'
 
 import { peek } from '../input.ts'
-import { cloudflareFields, decodeBase64, type JsonFormat, recordReaders } from './json-formats.ts'
+import { decodeBase64, isPlainWord } from './base64.ts'
+import { cloudflareFields, type JsonFormat, recordReaders } from './json-formats.ts'
 import { type JsonRecord, jsonRecords } from './json-records.ts'
 import { type ClusterClock, type ImportLosses, type ImportRow, type ImportSource, rowError } from './rows.ts'
 
@@ -74,24 +75,27 @@ function detectFormat(sampleRecords: readonly JsonRecord[]): JsonFormat {
   const sampleHasAnyField = (...names: readonly string[]): boolean =>
     sampleRecords.some(({ fields }) => names.some((name) => name in fields))
   if (firstRecord.containedIn === 'kvs' || sampleHasAnyField('mod_revision')) {
-    if (sampleHasAnyField('value')) return 'etcd'
+    if (sampleRecords.some(({ fields }) => (fields['value'] ?? null) !== null)) return 'etcd'
     throw rowError(
       firstRecord.location,
       'begins an etcd export without values: export without --keys-only, or use --format etcd if the values are empty',
     )
   }
   if ('revision' in Object(firstRecord.fields['header'])) return 'etcd'
-  if (sampleRecords.every(({ fields }) => 'flags' in fields)) return 'consul'
+  if (sampleRecords.every(({ fields }) => 'flags' in fields || 'ModifyIndex' in fields)) return 'consul'
   if (sampleHasAnyField(...cloudflareFields)) return 'cloudflare'
   if (sampleHasAnyField('revision', 'end')) return 'trivet'
-  const recordsWithValue = sampleRecords.filter(({ fields }) => 'value' in fields && fields['value'] !== '')
+  const recordsWithValue = sampleRecords.filter(({ fields }) => (fields['value'] ?? '') !== '')
   if (recordsWithValue.some(({ fields }) => typeof fields['value'] !== 'string')) return 'json'
   const isAllBase64 = recordsWithValue.every(({ fields }) => decodeBase64(fields['value']) !== undefined)
-  if (firstRecord.containedIn === 'array') {
+  // Consul gives a folder the value null. So a null says nothing about the other values.
+  const hasNull = sampleRecords.some(({ fields }) => fields['value'] === null)
+  if (firstRecord.containedIn === 'array' || hasNull) {
     const recordWithBase64Value = isAllBase64
       ? recordsWithValue.find((record) => !looksLikePlainText(record))
       : undefined
-    if (recordWithBase64Value !== undefined) throw ambiguityError(recordWithBase64Value)
+    if (recordWithBase64Value !== undefined)
+      throw ambiguityError(recordWithBase64Value, hasNull ? 'consul' : 'ndjson')
     return 'json'
   }
   // In newline-delimited JSON, `value` is documented as base64. But a plain word such as `true` is valid
@@ -108,10 +112,8 @@ function detectFormat(sampleRecords: readonly JsonRecord[]): JsonFormat {
   return 'trivet'
 }
 
-/** Whether a value that is valid base64 is more likely a word or a number, such as `true` or `8080`. */
 function looksLikePlainText({ fields }: JsonRecord): boolean {
-  const value = String(fields['value'])
-  return !/\D/.test(value) || (!/[+=]/.test(value) && !isUtf8(Buffer.from(value, 'base64')))
+  return isPlainWord(String(fields['value']))
 }
 
 /**
@@ -126,9 +128,9 @@ function isTextMistakenForBase64({ fields }: JsonRecord): boolean {
   return decodeBase64(value) !== undefined && !isUtf8(Buffer.from(value, 'base64'))
 }
 
-function ambiguityError({ location }: JsonRecord): Error {
+function ambiguityError({ location }: JsonRecord, base64Format: JsonFormat = 'ndjson'): Error {
   return rowError(
     location,
-    'has a "value" that may be plain text or base64: use --format json for plain text, or --format ndjson for base64',
+    `has a "value" that may be plain text or base64: use --format json for plain text, or --format ${base64Format} for base64 (--format etcd if the keys are base64 too)`,
   )
 }

@@ -157,6 +157,57 @@ describe('trivet import of a file from another key-value store', () => {
     },
   )
 
+  it("reads Consul's HTTP listing like its export", async () => {
+    const exported: { key: string; flags: number; value: string }[] = JSON.parse(fixture('consul').toString())
+    const listing = exported.map(({ key, flags, value }) => ({
+      LockIndex: 1,
+      Key: key,
+      Flags: flags,
+      Value: value || null,
+      Session: 'a',
+      CreateIndex: 7,
+      ModifyIndex: 8,
+    }))
+    expect(await keysIn(JSON.stringify(listing))).toEqual(await keysIn(fixture('consul')))
+    await expect(read(JSON.stringify([{ ...listing[0], value: '' }]))).rejects.toThrow('"value" twice')
+    // Other tools use these two names for plain text.
+    await expect(read('[{"Key":"a","Value":"true"}]')).rejects.toThrow('has no "key"')
+  })
+
+  const encoded = [
+    { key: 'name', value: btoa('Corner shop') },
+    { key: 'port', value: btoa('8080') },
+  ]
+  const asArray = (rows: readonly object[]) => JSON.stringify(rows)
+  const asLines = (rows: readonly object[]) => rows.map((row) => JSON.stringify(row)).join('\n')
+
+  it.each([asArray, asLines])(
+    'asks for the format of base64 values that stand beside a null: %o',
+    async (write) => {
+      const file = write([{ key: 'shop/', value: null }, ...encoded])
+      await expect(read(file)).rejects.toThrow('--format consul for base64')
+      expect((await keysIn(file, 'consul')).map(({ value }) => value)).toEqual(['', 'Corner shop', '8080'])
+      const plain = await read(
+        write([
+          { key: 'a', value: null },
+          { key: 'b', value: 'true' },
+        ]),
+      )
+      expect(plain).toMatchObject({ format: 'json', losses: { warnings: [] } })
+    },
+  )
+
+  it.each([
+    ['values', asArray([...encoded, { key: 'odd', value: 'plain text' }])],
+    ['values', asLines([...encoded, { key: 'odd', value: 7 }])],
+    ['values', `key,value\n${encoded.map(({ key, value }) => `${key},${value}\n`).join('')}`],
+    ['keys', asLines(encoded.map(({ key, value }) => ({ key: btoa(key), value })))],
+  ])('warns if most %s stay in base64, unless the format is given: %s', async (part, file) => {
+    const { format, losses } = await read(file)
+    expect(losses.warnings).toEqual([expect.stringContaining(`Most ${part} look like base64`)])
+    expect((await read(file, format)).losses.warnings).toEqual([])
+  })
+
   it('accepts an export without keys', async () => {
     for (const file of [
       '[]',
