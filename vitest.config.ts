@@ -27,6 +27,7 @@ const stages = {
   // Two at a time, because npm and the compilers use one core each.
   package: { ...alone, fileParallelism: true, testTimeout: 900_000 },
   image: alone,
+  nightly: { ...alone, testTimeout: 1_800_000, hookTimeout: 1_800_000 },
 }
 
 const filesOf = (stage: string) => `test/**/*.${stage}.test.ts`

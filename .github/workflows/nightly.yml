@@ -1,4 +1,4 @@
-# What takes too long for CI: an hour of soak, and seeds of the simulator that no earlier run has tried.
+# What takes too long for CI: an hour of soak, seeds of the simulator that no earlier run has tried, and other people's tools.
 # docs/internals/testing.md says how to read and repeat a failure.
 name: Nightly
 
@@ -46,3 +46,18 @@ jobs:
       - run: npm ci --no-audit --no-fund
       # The first seed follows from the number of the run, so running a failed job again repeats its seeds.
       - run: npm run sim -- --seed "$((10000000 + 2000 * GITHUB_RUN_NUMBER))" --seeds 2000 --jobs "$(nproc)" --all
+
+  # The runner has Java, Maven, Go and Python.
+  tools:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 24
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq nginx python3-venv
+      - run: npm ci --no-audit --no-fund
+      - run: npm run test:nightly

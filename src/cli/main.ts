@@ -11,6 +11,17 @@ if (process.versions.node.localeCompare(minNodeVersion, 'en', { numeric: true })
   process.exit(1)
 }
 
+// Yarn's Plug'n'Play replaces Node's file handles with its own, which cannot sync. Commands that write no
+// files work there, so the advice is given only after a failure.
+if (process.versions['pnp'] !== undefined) {
+  process.on('exit', (status) => {
+    if (status === 0) return
+    process.stderr.write(
+      `Commands that write files fail under Yarn's Plug'n'Play: set "nodeLinker: node-modules" in .yarnrc.yml, and run "yarn install".\n`,
+    )
+  })
+}
+
 const args = process.argv.slice(2)
 const runsNode = args[0] === 'start'
 

@@ -44,14 +44,14 @@ export async function commitAll(clone: string): Promise<void> {
  * Checks what a user finds after installing the package: a cluster with `npx trivet dev`, the SDK, the docs,
  * and an example file.
  */
-export async function works(user: string): Promise<void> {
+export async function works(user: string, executable = 'node_modules/.bin/trivet'): Promise<void> {
   const http = await freePorts(9)
   await using dev = new DevProcess({
     data: join(user, 'data'),
     http,
     p2p: http + 3,
     flags: ['--key-value', 'greeting=hello', '--redis-port', String(http + 6)],
-    executable: join(user, 'node_modules/.bin/trivet'),
+    executable: join(user, executable),
   })
   await dev.printed('3 nodes are ready')
   const reader = `import { connect } from 'trivet/sdk'
