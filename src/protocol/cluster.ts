@@ -59,7 +59,7 @@ const Member = Type.Object(
     /** True for the responding node. */
     self: Type.Boolean(),
   },
-  { title: 'Member' },
+  { title: 'MemberDescription' },
 )
 
 export type MemberDescription = Type.Static<typeof Member>

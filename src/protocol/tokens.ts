@@ -8,7 +8,7 @@ export const Grant = Type.Object(
     access: Type.Enum(['read', 'read-write'], { title: 'Access' }),
     prefix: Type.Optional(Type.String()),
   },
-  { title: 'Grant' },
+  { title: 'GrantDescription' },
 )
 
 export type GrantDescription = Type.Static<typeof Grant>

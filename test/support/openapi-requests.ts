@@ -151,7 +151,7 @@ export function schemaViolation(operation: Operation, answer: Answered): string 
 
 /** Copies a schema and forbids additional fields, because every field of a response must be documented. */
 function strict(schema: JsonSchema): JsonSchema {
-  const { properties, items, anyOf } = schema
+  const { properties, items, anyOf, oneOf } = schema
   return {
     ...schema,
     ...(properties === undefined
@@ -164,5 +164,6 @@ function strict(schema: JsonSchema): JsonSchema {
         }),
     ...(items === undefined ? {} : { items: strict(items) }),
     ...(anyOf === undefined ? {} : { anyOf: anyOf.map(strict) }),
+    ...(oneOf === undefined ? {} : { oneOf: oneOf.map(strict) }),
   }
 }

@@ -86,23 +86,29 @@ const DeletePrefix = closedObject(
   'DeletePrefixOperation',
 )
 
-const Condition = Type.Union([
-  closedObject(
-    {
-      ...keyFields,
-      revision: Type.Integer({
-        minimum: 0,
-        description: 'The revision that the key must have; 0 if it must be absent',
-      }),
-    },
-    'RevisionCondition',
-  ),
-  closedObject({ ...keyFields, exists: Type.Boolean() }, 'ExistsCondition'),
-  closedObject({ ...keyFields, value: BytesField }, 'ValueCondition'),
-])
+const Condition = Type.Union(
+  [
+    closedObject(
+      {
+        ...keyFields,
+        revision: Type.Integer({
+          minimum: 0,
+          description: 'The revision that the key must have; 0 if it must be absent',
+        }),
+      },
+      'RevisionCondition',
+    ),
+    closedObject({ ...keyFields, exists: Type.Boolean() }, 'ExistsCondition'),
+    closedObject({ ...keyFields, value: BytesField }, 'ValueCondition'),
+  ],
+  { title: 'Condition' },
+)
 
 const TransactionBranch = Type.Optional(
-  Type.Array(Type.Union([...readSchemas, ...writeSchemas('', {}), DeletePrefix]), { maxItems }),
+  Type.Array(
+    Type.Union([...readSchemas, ...writeSchemas('', {}), DeletePrefix], { title: 'TransactionOperation' }),
+    { maxItems },
+  ),
 )
 
 export const TransactionRequest = closedObject(
@@ -128,12 +134,10 @@ const BatchDeleteRange = closedObject(
 export const BatchRequest = closedObject(
   {
     operations: Type.Array(
-      Type.Union([
-        ...readSchemas,
-        ...writeSchemas('Batch', batchWriteFields),
-        BatchTransaction,
-        BatchDeleteRange,
-      ]),
+      Type.Union(
+        [...readSchemas, ...writeSchemas('Batch', batchWriteFields), BatchTransaction, BatchDeleteRange],
+        { title: 'BatchOperation' },
+      ),
       { maxItems },
     ),
     ordered: optionalFlag('true: a write that must be sent again also fails the later writes of its keys'),

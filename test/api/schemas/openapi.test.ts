@@ -159,3 +159,16 @@ test('the OpenAPI document has a unique id for every operation, and no unnamed i
   const schemas = Object.values(Object(components).schemas).flatMap((schema) => Object.values(Object(schema)))
   expect(JSON.stringify([paths, schemas]).match(/.{0,80}("type":"object"|"enum":).{0,80}/g)).toBeNull()
 })
+
+test('the OpenAPI document has 64-bit integers, tagged operations, and no name of a Go constructor', async () => {
+  const { text, json } = await fixture.send({ method: 'GET', path: '/openapi.json' })
+  const { schemas } = Object(json['components'])
+  expect(Object.keys(schemas).filter((name) => `New${name}` in schemas)).toEqual([])
+  JSON.parse(text, (name, schema) => {
+    if (schema?.type === 'integer') expect(schema.format, name).toBe('int64')
+    if (schema?.anyOf) expect(schema.anyOf, name).toContainEqual({ type: 'null' })
+    if (schema?.oneOf?.[0].$ref?.endsWith('Operation'))
+      expect(Object.keys(schema.discriminator.mapping), name).toHaveLength(schema.oneOf.length)
+    return schema
+  })
+})
