@@ -48,7 +48,7 @@ export function DurationField({
       setValue={(text) => setValue(text.trim())}
       placeholder={`${emptyValueHint}; or 15m, 24h, 7d${mayBeNone ? ', none' : ''}`}
       pattern={`${durationPattern}${mayBeNone ? '|none' : ''}`}
-      title="A whole number and a unit, such as 90s, 24h or 1h30m"
+      title="A number and a unit, such as 90s, 24h or 1h30m"
     />
   )
 }

@@ -1,4 +1,4 @@
-// Parses and formats the durations of the SDK, REST, the command line and cluster.yml: a whole number with a
+// Parses and formats the durations of the SDK, REST, the command line and cluster.yml: a number with a
 // unit, or a sum such as `1h30m`.
 
 /** Each unit with its milliseconds, largest first. */
@@ -14,25 +14,25 @@ const durationUnits = [
  * The source of a regular expression for a duration, without anchors. A sum such as `1h30m` may have at most
  * 16 terms, so that a hostile request cannot make the match slow.
  */
-export const durationPattern = '(?:[0-9]{1,12}(?:ms|s|m|h|d)){1,16}'
+export const durationPattern = '(?:[0-9]{1,12}(?:[.][0-9]{1,9})?(?:ms|s|m|h|d)){1,16}'
 
 const wholeDurationPattern = new RegExp(`^${durationPattern}$`)
 const millisecondsByUnit = new Map<string, number>(durationUnits)
 
-/** The milliseconds of `500ms`, `30s`, `15m`, `24h`, `7d` or `1h30m`; undefined for anything else. */
+/** The whole milliseconds of `500ms`, `1.5s`, `15m`, `24h`, `7d` or `1h30m`; undefined for anything else. */
 export function parseDuration(text: string): number | undefined {
   if (!wholeDurationPattern.test(text)) return undefined
   let totalMs = 0
-  for (const term of String(text).match(/\d+\D+/g) ?? []) {
+  for (const term of String(text).match(/[\d.]+[a-z]+/g) ?? []) {
     const unit = term.slice(term.endsWith('ms') ? -2 : -1)
-    totalMs += Number.parseInt(term, 10) * (millisecondsByUnit.get(unit) ?? 0)
+    totalMs += Number.parseFloat(term) * (millisecondsByUnit.get(unit) ?? 0)
   }
-  return totalMs
+  return Math.round(totalMs)
 }
 
 /**
- * Rewrites a sum such as `1h30m` with one unit, because nodes up to 0.4.0 refuse sums. Returns any other text
- * unchanged.
+ * Rewrites `1h30m` or `1.5h` as a whole number with one unit, because nodes up to 0.4.0 refuse sums, and
+ * nodes up to 0.5.0 refuse fractions. Returns any other text unchanged.
  */
 export function withOneUnit(text: string): string {
   const totalMs = /\D\d/.test(text) ? parseDuration(text) : undefined

@@ -124,7 +124,7 @@ type SetValueFields<F extends BodyFormat> =
   | { readonly json: unknown }
 
 /**
- * When the key expires. `ttl` is a duration, or `none`. The alternative `expires` is an ISO 8601 time in UTC,
+ * When the key expires. `ttl` is a duration, or `none`. The alternative `expires` is an RFC 3339 time,
  * for keys that are copied from elsewhere. The alternative `lease` is the id of a lease.
  */
 type ExpiryFields = { readonly ttl?: string; readonly expires?: string; readonly lease?: string }

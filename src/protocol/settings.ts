@@ -5,7 +5,7 @@ import * as Type from './json-schema.ts'
 
 export const Duration = Type.String({
   pattern: `^${durationPattern}$`,
-  description: 'A whole number and a unit, or a sum of those: `500ms`, `30s`, `15m`, `24h`, `7d`, `1h30m`',
+  description: 'A number and a unit, or a sum of those: `500ms`, `30s`, `15m`, `24h`, `7d`, `1h30m`',
 })
 
 export const HistoryBytes = Type.Integer({ minimum: 1, description: 'The maximum bytes of the history' })

@@ -85,8 +85,9 @@ export class Transactions extends ServicePart {
   ): Promise<Transaction> {
     const rawTransaction = {
       conditions: parseList(input.conditions, 'if'),
-      onSuccess: parseList(input.onSuccess, 'then'),
-      onFailure: parseList(input.onFailure, 'else'),
+      // Go writes an empty list as null. A null `if` is refused, because it may be a lost condition.
+      onSuccess: parseList(input.onSuccess ?? [], 'then'),
+      onFailure: parseList(input.onFailure ?? [], 'else'),
     }
     try {
       return mapConditionsAndOperations(

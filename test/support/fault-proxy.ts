@@ -103,7 +103,7 @@ export class FaultProxy {
     // real node.
     const { 'trivet-node': _, 'trivet-leader': __, 'content-length': ___, ...passed } = upstream.headers
     response.writeHead(upstream.statusCode ?? 502, passed)
-    if (passed['content-type'] === 'text/event-stream')
+    if (String(passed['content-type']).startsWith('text/event-stream'))
       return this.#relay(upstream, response, { path, fault })
     const body = await buffer(upstream)
     this.bytes += body.length

@@ -209,6 +209,12 @@ export type ParsedQuery = Record<string, string> & {
 const emptyQuery: ParsedQuery = Object.freeze(Object.create(null))
 
 /**
+ * The parameters that count as absent if they are empty, which is how some HTTP libraries send a null. Others
+ * do not: an empty `asOf` or `ttl` may be a lost value, and a bare `dryRun` may mean true.
+ */
+const absentIfEmpty: ReadonlySet<unknown> = new Set(['cursor', 'limit', 'before', 'order', 'consistency'])
+
+/**
  * Parses a form-encoded query string, in which `+` is a space. It never throws: `firstQueryError` returns the
  * first error.
  */
@@ -220,6 +226,7 @@ export function parseQuery(text: string): ParsedQuery {
     const equalsIndex = nameValuePair.indexOf('=')
     const name = decodeQueryPart(equalsIndex === -1 ? nameValuePair : nameValuePair.slice(0, equalsIndex))
     const value = decodeQueryPart(equalsIndex === -1 ? '' : nameValuePair.slice(equalsIndex + 1))
+    if (value === '' && absentIfEmpty.has(name)) continue
     if (name === undefined || value === undefined) {
       const field = name ?? nameValuePair.slice(0, 100)
       query[firstErrorSymbol] ??= invalidParameter(field, 'must be percent-encoded UTF-8')

@@ -54,7 +54,11 @@ export const watchRoute = route({
       signal,
       maxValueBytes: valueBytes,
     })
-    reply.type('text/event-stream').header(headers.storeId, storeId).header('x-accel-buffering', 'no')
+    // The charset is named because some HTTP libraries read any other `text/*` as Latin-1.
+    reply
+      .type('text/event-stream; charset=utf-8')
+      .header(headers.storeId, storeId)
+      .header('x-accel-buffering', 'no')
     response.closesConnection = true
     // A watch is left out of the duration metrics, because the client decides how long it lasts.
     response.route = undefined

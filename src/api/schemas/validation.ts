@@ -6,6 +6,7 @@ import type { TSchema } from 'typebox'
 import { Compile } from 'typebox/schema'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Keywords } from '../../protocol/json-schema.ts'
+import { isObject } from '../../service/input/input.ts'
 import { invalid } from '../../service/refusals.ts'
 import { queryValues } from '../codec/url.ts'
 
@@ -20,8 +21,32 @@ const fieldKindByHttpPart: Readonly<Record<string, string>> = {
  * The compiler for Fastify's `setValidatorCompiler`. Its errors are instances of `TrivetError`, ready to be
  * sent to the client.
  */
-export const compileValidator: FastifySchemaCompiler<TSchema> = ({ schema, httpPart = 'body' }) =>
-  compileCheck(schema, httpPart)
+export const compileValidator: FastifySchemaCompiler<TSchema> = ({ schema, method, httpPart = 'body' }) => {
+  const check = compileCheck(schema, httpPart)
+  // In a PATCH, a null asks to remove something, so it must not count as an absent field.
+  return httpPart === 'body' && method === 'POST'
+    ? (body: unknown) => check(withoutNulls(body, schema))
+    : check
+}
+
+/**
+ * The optional fields whose null is refused. A lease is a condition of its write, and `JSON.stringify` turns
+ * a delta of NaN into null.
+ */
+const neverNullFields = ['lease', 'delta']
+
+/**
+ * Removes the optional fields that are null, which is how many languages write an absent field. Nested
+ * objects stay as they are, because a grant without its `prefix` would cover the whole store.
+ */
+function withoutNulls(body: unknown, { properties = {}, required = [] }: Keywords): unknown {
+  if (!isObject(body)) return body
+  const absentNames = Object.keys(properties).filter(
+    (name) => body[name] === null && !required.includes(name) && !neverNullFields.includes(name),
+  )
+  if (absentNames.length === 0) return body
+  return Object.fromEntries(Object.entries(body).filter(([name]) => !absentNames.includes(name)))
+}
 
 type ValidationResult = { readonly value: unknown } | { readonly error: TrivetError }
 
@@ -107,6 +132,9 @@ function ruleDescription(schema: object, path: string): unknown {
   )
 }
 
+/** Python and .NET write `True`, and PHP writes `1`. */
+const booleanByText = new Map(Object.entries({ true: true, false: false, 1: true, 0: false }))
+
 type NonStringParameter = { readonly name: string; readonly type: 'integer' | 'boolean' | 'array' }
 
 /** Returns the parameters of a query schema whose type is not a string. */
@@ -128,8 +156,7 @@ function convertParameters(query: unknown, parametersToConvert: readonly NonStri
     if (typeof text !== 'string') continue
     convertedQuery ??= { ...rawInput }
     if (type === 'array') convertedQuery[name] = queryValues(query, name)
-    else if (type === 'boolean')
-      convertedQuery[name] = text === 'true' ? true : text === 'false' ? false : text
+    else if (type === 'boolean') convertedQuery[name] = booleanByText.get(text.toLowerCase()) ?? text
     else convertedQuery[name] = /^(?:0|[1-9]\d{0,15})$/.test(text) ? Number(text) : text
   }
   return convertedQuery ?? query

@@ -72,7 +72,7 @@ export function print(options: { readonly json?: true }, body: unknown, text: st
 export function durationArgument(text: string): string {
   if ((parseDuration(text) ?? 0) > 0) return withOneUnit(text)
   const examples = /^[1-9]\d*$/.test(text) ? `${text}ms or ${text}s` : '500ms or 5s'
-  throw new InvalidArgumentError(`Must be a whole number and a unit, such as ${examples}.`)
+  throw new InvalidArgumentError(`Must be a number and a unit, such as ${examples}.`)
 }
 
 /** Like `durationArgument`, for a TTL flag, which may also be `none`. */

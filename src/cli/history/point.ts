@@ -2,6 +2,7 @@
 
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
+import { lacksZone, parseTime } from '../../protocol/time.ts'
 import type { Me } from '../../protocol/tokens.ts'
 import { clusterTimeAgo } from '../../sdk/model/fields.ts'
 
@@ -23,20 +24,14 @@ export async function resolveHistoryPoint(
 
 /**
  * Parses a point in the history. Returns a revision or a time in the REST API's format, or a duration for
- * `resolveHistoryPoint`. The cluster checks that the date exists.
+ * `resolveHistoryPoint`.
  */
 export function parseHistoryPoint(text: string): string {
   if (parseDuration(text) !== undefined || /^\d+$/.test(text)) return text
-  // Also accept the formats of `date --rfc-3339` and `git log --date=iso`.
-  const timeMatch =
-    /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:[.,]\d+)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d)?)$/i.exec(text)
-  if (timeMatch !== null) {
-    const [, day, minute, seconds = ':00', offsetHours, offsetMinutes = '00'] = timeMatch
-    const zone = offsetHours === undefined ? 'Z' : `${offsetHours}:${offsetMinutes}`
-    return `${day}T${minute}${seconds.replace(',', '.').slice(0, 7)}${zone}`
-  }
+  const time = parseTime(text)
+  if (time !== undefined) return new Date(time).toISOString()
   throw new InvalidArgumentError(
-    /^\d{4}-\d\d-\d\d|^\d\d?:\d\d/.test(text)
+    lacksZone(text) || /^\d\d?:\d\d/.test(text)
       ? 'The time is ambiguous: it must have a date, a time of day and a zone, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00+01:00.'
       : `Must be ${historyPointHelp}.`,
   )

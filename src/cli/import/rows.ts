@@ -4,6 +4,7 @@
 import { isUtf8 } from 'node:buffer'
 
 import { parseDuration, withOneUnit } from '../../protocol/duration.ts'
+import { parseTime } from '../../protocol/time.ts'
 import { maxExpiryTime } from '../../store/model/bounds.ts'
 
 export const importFormats = [
@@ -133,28 +134,10 @@ export function parseExpiry(
     )
   }
   if (ttl !== undefined) throw rowError(location, 'has a ttl and expires, and must have only one of them')
-  const time = parseTimestamp(expires)
+  const time = parseTime(expires)
   if (time !== undefined) return expiringAt(time, maxExpiryTime)
   throw rowError(
     location,
     `expires at ${JSON.stringify(expires)}, which must be a time with a zone, such as 2027-01-31T12:00:00Z`,
   )
-}
-
-/**
- * Parses a time to milliseconds since the epoch. Returns undefined for a time without a zone, or a date that
- * does not exist.
- */
-function parseTimestamp(text: string): number | undefined {
-  const timestampMatch =
-    /^((?:\d{4}|\+\d{6})-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(?:Z|([+-]\d\d):?(\d\d))$/.exec(text)
-  if (timestampMatch === null) return undefined
-  const [, day = '', time, offsetHours, offsetMinutes] = timestampMatch
-  const epochMs = Date.parse(
-    `${day}T${time}${offsetHours === undefined ? 'Z' : `${offsetHours}:${offsetMinutes}`}`,
-  )
-  if (Number.isNaN(epochMs)) return undefined
-  // Check the day, because `Date` reads a day that does not exist, such as 30 February, as a day of the next
-  // month.
-  return new Date(`${day}T00:00:00Z`).toISOString().startsWith(day) ? epochMs : undefined
 }

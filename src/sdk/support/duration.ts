@@ -22,7 +22,7 @@ export function toMilliseconds(duration: Duration, field: string): number {
   if (!Number.isFinite(milliseconds) || milliseconds < 1) {
     throw new TrivetError(
       'invalid-request',
-      `${field} must be a whole number and a unit, such as 500ms or 5s, or milliseconds; it is ${String(duration)}`,
+      `${field} must be a number and a unit, such as 500ms or 5s, or milliseconds; it is ${String(duration)}`,
       { field },
     )
   }

@@ -2,6 +2,7 @@
 // `invalid-request` and name the field.
 
 import { parseDuration } from '../../protocol/duration.ts'
+import { parseTime } from '../../protocol/time.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import type { FixedExpiry, Ttl } from '../../store/model/commands.ts'
 import { isLeaseId, type LeaseExpiry } from '../../store/model/leases.ts'
@@ -43,14 +44,9 @@ export function parseExpiry({ ttl, expires, lease }: ExpiryInput): {
     if (ttl === undefined) return noExpiry
     return { ttl: ttl === 'none' ? ttl : parseBoundedDuration('ttl', ttl, { hint: ', or none' }) }
   }
-  const expiryTime = Date.parse(expires)
-  // A Redis client can set an expiry after the year 9999, which ISO 8601 writes with a sign and six digits.
-  const isUtcTime = /^(\d{4}|\+\d{6})-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?Z$/.test(expires) && expiryTime >= 1
-  // Reject a day that does not exist, such as 30 February. `Date.parse` moves such a day into the next month,
-  // so the parsed date is formatted again and compared with the input.
-  if (!isUtcTime || !new Date(expiryTime).toISOString().startsWith(expires.replace(/(\.\d+)?Z$/, ''))) {
-    throw invalid('expires', 'expires must be a time in UTC, such as 2027-01-31T12:00:00.000Z')
-  }
+  const expiryTime = parseTime(expires)
+  if (expiryTime === undefined || expiryTime < 1)
+    throw invalid('expires', 'expires must be a time since 1970 with a zone, such as 2027-01-31T12:00:00Z')
   if (ttl !== undefined) throw invalid('expires', 'ttl and expires must not be given together')
   return { ttl: { until: expiryTime } }
 }

@@ -49,10 +49,10 @@ export class InputReader {
   }
 
   /** Returns the name of the one field among `names` that is given. Throws if none or several are given. */
-  exactlyOneOf<Name extends string>(names: readonly Name[]): Name {
+  exactlyOneOf<Name extends string>(names: readonly Name[], isGiven: FieldTest = isPresent): Name {
     let presentName: Name | undefined
     for (const name of names) {
-      if (!this.has(name)) continue
+      if (!isGiven(this.#fields[name], name)) continue
       if (presentName !== undefined) throw notExactlyOneError(name, names)
       presentName = name
     }
@@ -119,13 +119,16 @@ export class InputReader {
     return {
       ttl: this.#optionalString('ttl'),
       expires: this.#optionalString('expires'),
-      lease: this.#optionalString('lease'),
+      // A null lease is refused, because a lease is a condition of its write.
+      lease: this.has('lease') ? this.string('lease') : undefined,
     }
   }
 
   /** Reads a value and its content type from one of the fields `value`, `text` and `json`. */
   valueAndContentType(): { readonly value: Uint8Array; readonly contentType: string } {
-    const name = this.exactlyOneOf(contentFields)
+    // Beside the field with the value, the other two may be null. Alone, `json: null` is a value.
+    const isJsonAlone = this.has('json') && !this.has('value') && !this.has('text')
+    const name = isJsonAlone ? 'json' : this.exactlyOneOf(contentFields, isNotNull)
     const contentType = this.#optionalString('contentType') ?? defaultContentTypes[name]
     const value =
       name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#jsonTextBytes()
@@ -147,10 +150,21 @@ export class InputReader {
     throw json instanceof Error ? json : invalid('json', 'json must be encoded: use op.setJson')
   }
 
+  /** A null counts as absent, because many languages write an absent field so. Not for conditions. */
   #optionalString(name: string): string | undefined {
-    return this.has(name) ? this.string(name) : undefined
+    return isNotNull(this.#fields[name], name) ? this.string(name) : undefined
   }
 }
+
+type FieldTest = (value: unknown, name: string) => boolean
+
+const isPresent: FieldTest = (value) => value !== undefined
+
+const jsonNull = Buffer.from('null')
+
+/** Whether a field is neither absent nor null. The field `json` arrives as JSON text. */
+const isNotNull: FieldTest = (value, name) =>
+  name === 'json' && value instanceof Uint8Array ? !jsonNull.equals(value) : (value ?? null) !== null
 
 function notExactlyOneError(field: string | undefined, names: readonly string[]): Error {
   return invalid(field, `Exactly one of ${names.join(', ')} must be given`)

@@ -236,7 +236,7 @@ test('a duration round-trips through formatting and parsing', async () => {
     '90s',
     '1500ms',
   ])
-  for (const wrong of ['', '5', 's', '1.5s', '-1s', '1 s', '1S', '1e3ms', '5ss'])
+  for (const wrong of ['', '5', 's', '1,5s', '-1s', '1 s', '1S', '1e3ms', '5ss'])
     expect(parseDuration(wrong)).toBeUndefined()
 })
 

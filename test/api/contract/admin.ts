@@ -243,7 +243,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await post('/v1/tokens/nobody-there/rotate', {}), 404, 'not-found')
       const misspelt = await post(`/v1/tokens/${name}/rotate`, { overlap: 'x' })
       expectProblem(misspelt, 400, 'invalid-request', 'overlap')
-      expect(misspelt.json['detail']).toContain('A whole number and a unit')
+      expect(misspelt.json['detail']).toContain('A number and a unit')
     })
 
     test('a token that may mint tokens cannot grant more access than it has, and manages only the tokens that it minted', async () => {

@@ -103,7 +103,7 @@ export function describeCluster({ as, expectProblem }: ContractFixture): void {
     })
 
     test('rejects a member removal whose force parameter is neither true nor false', async () => {
-      expectProblem(await as('DELETE', '/v1/cluster/members/n1?force=1'), 400, 'invalid-request', 'force')
+      expectProblem(await as('DELETE', '/v1/cluster/members/n1?force=yes'), 400, 'invalid-request', 'force')
     })
   })
 }

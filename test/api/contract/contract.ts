@@ -143,7 +143,7 @@ export function describeRest(
         expectProblem(answer, 400, 'invalid-request', 'trivet-session')
       })
 
-      test.each(['soon', '5', '9ms', '61s', '2m', '-1s', '1.5s', ''])(
+      test.each(['soon', '5', '9ms', '61s', '2m', '-1s', '1,5s', ''])(
         'a malformed or out-of-range Trivet-Timeout header gets 400: %j',
         async (timeout) => {
           const answer = await as('GET', '/v1/me', { headers: { 'trivet-timeout': timeout } })

@@ -460,7 +460,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       expectProblem(await as('POST', `${path}/touch?ttl=5s`, { headers }), 412, 'condition-failed')
     })
 
-    test.each(['', '0s', '-1s', '1.5s', '5', '5 s', '3651d', '1w', 'NONE', '9999999999999ms'])(
+    test.each(['', '0s', '-1s', '1,5s', '5', '5 s', '3651d', '1w', 'NONE', '9999999999999ms'])(
       'a PUT or a touch with a malformed or out-of-range TTL gets 400: %j',
       async (ttl) => {
         const query = `ttl=${encodeURIComponent(ttl)}`

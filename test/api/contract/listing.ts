@@ -78,7 +78,6 @@ export function describeListing({ as, expectProblem, put }: ContractFixture): vo
         `/v1/stores/carts/keys?prefix=a&cursor=${cursor}`,
         `${listing}?prefix=a&cursor=${flipped}`,
         `${listing}?prefix=a&cursor=${cursor}=`,
-        `${listing}?prefix=a&cursor=`,
         `${listing}?prefix=a&cursor=nonsense`,
       ]) {
         expectProblem(await as('GET', wrong), 400, 'invalid-cursor', 'cursor')
@@ -88,7 +87,7 @@ export function describeListing({ as, expectProblem, put }: ContractFixture): vo
     test.each([
       ['limit=0', 'limit'],
       ['limit=10001', 'limit'],
-      ['limit=', 'limit'],
+      ['minRevision=', 'minRevision'],
       ['limit=1.5', 'limit'],
       ['limit=1e2', 'limit'],
       ['limit=%205', 'limit'],

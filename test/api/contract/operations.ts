@@ -71,7 +71,7 @@ const invalidOperations: readonly (readonly [unknown, string | undefined, string
     'invalid-request',
   ],
   [
-    { op: 'set', store: 'default', key: 'k', text: '', expires: '2027-01-31T12:00:00+01:00' },
+    { op: 'set', store: 'default', key: 'k', text: '', expires: '2027-01-31T12:00:00' },
     'expires',
     'invalid-request',
   ],

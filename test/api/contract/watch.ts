@@ -30,7 +30,7 @@ export function describeWatch({ as, expectProblem, url }: ContractFixture): void
     test('a watch sends its headers and the retry interval at once', async () => {
       await using stream = await open('')
       expect(stream.headers).toMatchObject({
-        'content-type': 'text/event-stream',
+        'content-type': 'text/event-stream; charset=utf-8',
         'x-accel-buffering': 'no',
         'cache-control': 'no-store',
       })

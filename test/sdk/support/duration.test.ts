@@ -33,6 +33,6 @@ it.each([
 it('rejects a duration with a missing or unknown unit, a blank, a fraction or a sign', () => {
   // @ts-expect-error a unit is missing
   const typed: DurationText = '1h30'
-  for (const text of [typed, '', 'h', '1h 30m', '1.5h', '-1h', '1hour'])
+  for (const text of [typed, '', 'h', '1h 30m', '1,5h', '-1h', '1hour'])
     expect(() => toMilliseconds(text, 'ttl'), text).toThrow('ttl must be')
 })
