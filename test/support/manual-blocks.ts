@@ -35,6 +35,10 @@ type Part = { readonly page: string; readonly headings?: readonly string[]; read
  * A test takes its blocks from `examplesFor`, and must run all of them.
  */
 export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
+  'test/api/rest-python.slow.test.ts': [{ page: 'docs/rest.md', language: 'python' }],
+  'test/api/schemas/generated-clients.nightly.test.ts': [
+    { page: 'docs/rest.md', headings: ['Generate a client'] },
+  ],
   'test/api/rest-examples.test.ts': [{ page: 'docs/rest.md' }],
   'test/api/schemas/python-client.slow.test.ts': [{ page: 'docs/recipes.md', headings: ['Python'] }],
   'test/delivery/docs/first-steps.cluster.test.ts': [
