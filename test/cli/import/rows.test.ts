@@ -158,17 +158,8 @@ describe('trivet import of a file from another key-value store', () => {
   )
 
   it("reads Consul's HTTP listing like its export", async () => {
-    const exported: { key: string; flags: number; value: string }[] = JSON.parse(fixture('consul').toString())
-    const listing = exported.map(({ key, flags, value }) => ({
-      LockIndex: 1,
-      Key: key,
-      Flags: flags,
-      Value: value || null,
-      Session: 'a',
-      CreateIndex: 7,
-      ModifyIndex: 8,
-    }))
-    expect(await keysIn(JSON.stringify(listing))).toEqual(await keysIn(fixture('consul')))
+    expect(await keysIn(fixture('consul-listing'))).toEqual(await keysIn(fixture('consul')))
+    const listing = JSON.parse(fixture('consul-listing').toString())
     await expect(read(JSON.stringify([{ ...listing[0], value: '' }]))).rejects.toThrow('"value" twice')
     // Other tools use these two names for plain text.
     await expect(read('[{"Key":"a","Value":"true"}]')).rejects.toThrow('has no "key"')
