@@ -2,6 +2,7 @@
 // so that data survives an upgrade of Keyv.
 
 import type { SetOptions, StalenessOptions, Store, Value } from '../sdk/index.ts'
+import { prefixedKey } from '../sdk/model/operations.ts'
 import { isTrivetError } from '../sdk/support/failures.ts'
 import { type FailFastStore, withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringAt, expiringIn, textOf } from './values.ts'
@@ -59,7 +60,7 @@ abstract class KeyvStore {
   }
 
   async get(key: string): Promise<string | undefined> {
-    return this.guarded.getText(this.prefix + key)
+    return this.guarded.getText(prefixedKey(this.prefix, key))
   }
 
   async getMany(keys: readonly string[]): Promise<(string | undefined)[]> {
@@ -68,7 +69,7 @@ abstract class KeyvStore {
   }
 
   async has(key: string): Promise<boolean> {
-    return this.guarded.exists(this.prefix + key)
+    return this.guarded.exists(prefixedKey(this.prefix, key))
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
@@ -76,7 +77,7 @@ abstract class KeyvStore {
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.guarded.delete(this.prefix + key)).deleted
+    return (await this.guarded.delete(prefixedKey(this.prefix, key))).deleted
   }
 
   /** Deletes all keys of the namespace. Without a namespace it deletes all keys of the store. */
@@ -93,7 +94,7 @@ abstract class KeyvStore {
 
   /** Converts Keyv's keys to the keys in the store. */
   protected named(keys: readonly string[]): string[] {
-    return keys.map((key) => this.prefix + key)
+    return keys.map((key) => prefixedKey(this.prefix, key))
   }
 }
 
@@ -149,7 +150,7 @@ export class KeyvTrivet extends KeyvStore {
 
   async setMany(entries: readonly KeyvEntry[]): Promise<boolean[]> {
     const storeEntries = entries.map(({ key, value, expires }) => ({
-      key: this.prefix + key,
+      key: prefixedKey(this.prefix, key),
       value: value as Value,
       ...expiryOptionsOfTimestamp(expires),
     }))

@@ -2,6 +2,7 @@
 // its cookie.
 
 import type { Entry, Store } from '../sdk/index.ts'
+import { prefixedKey } from '../sdk/model/operations.ts'
 import { expiringIn, textOf } from './values.ts'
 
 export type SessionsOptions = {
@@ -51,7 +52,7 @@ export function fastifySessions({
   ttl = dayMs,
 }: SessionsOptions): SessionMethods {
   const destroy = async (id: string) => {
-    await store.delete(prefix + id)
+    await store.delete(prefixedKey(prefix, id))
   }
   /** The remaining time of the cookie, in milliseconds, by the clock of the application. */
   const remainingCookieMs = ({ cookie }: Session) => {
@@ -61,7 +62,7 @@ export function fastifySessions({
   return {
     get(id, done) {
       const readSession = async () => {
-        const entry = await store.getEntry(prefix + id)
+        const entry = await store.getEntry(prefixedKey(prefix, id))
         return entry && (parseSession(entry) as never)
       }
       passToCallback(readSession(), done)
@@ -70,7 +71,7 @@ export function fastifySessions({
       const writeSession = async () => {
         const ttlMs = remainingCookieMs(session)
         if (ttlMs <= 0) await destroy(id)
-        else await store.setJson(prefix + id, session, expiringIn(ttlMs))
+        else await store.setJson(prefixedKey(prefix, id), session, expiringIn(ttlMs))
       }
       passToCallback(writeSession(), done)
     },
@@ -78,7 +79,7 @@ export function fastifySessions({
       const renewTtl = async () => {
         const ttlMs = remainingCookieMs(session)
         if (ttlMs <= 0) await destroy(id)
-        else await store.touch(prefix + id, expiringIn(ttlMs))
+        else await store.touch(prefixedKey(prefix, id), expiringIn(ttlMs))
       }
       passToCallback(renewTtl(), done)
     },

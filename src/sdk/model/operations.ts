@@ -406,6 +406,16 @@ function storeNameOf(store: StoreName): string {
   return checkStoreName(typeof store === 'string' ? store : store?.name)
 }
 
+/**
+ * Joins a prefix and an id. JavaScript callers may pass a number, or an object with its own `toString`. Throws
+ * `invalid-key` for what stands in for a missing id, because all such callers would share one key.
+ */
+export function prefixedKey(prefix: string, id: string): string {
+  if (typeof id === 'string') return prefix + id
+  const isMissing = /^(undefined|null|NaN|false|\[object .*\]|)$/.test(String(id)) || typeof id === 'function'
+  return prefix + (isMissing ? checkKey(id) : id)
+}
+
 function checkKey(key: string): string {
   return checkUnicode(key, 'key', 'invalid-key')
 }

@@ -13,7 +13,14 @@ import type { MirrorView } from '../mirror/mirror.ts'
 import type { Mirror, MirrorOptions } from '../mirror/types.ts'
 import type { ChangeInfo, HistoryOptions, StoreHistory, Version } from '../model/history-types.ts'
 import type { CountOptions } from '../model/levels.ts'
-import { checkUnicode, jsonText, jsonType, requireList, withJsonContentType } from '../model/operations.ts'
+import {
+  checkUnicode,
+  jsonText,
+  jsonType,
+  prefixedKey,
+  requireList,
+  withJsonContentType,
+} from '../model/operations.ts'
 import { checkOptions } from '../model/options.ts'
 import type {
   DeleteManyOptions,
@@ -123,7 +130,7 @@ export class TypedStore<Input, Output = Input> {
   }
 
   async getEntry(key: string, options: ReadOptions = {}): Promise<TypedEntry<Output> | undefined> {
-    const entry = await this.#store.getEntry(this.#prefix + key, options)
+    const entry = await this.#store.getEntry(prefixedKey(this.#prefix, key), options)
     return entry === undefined ? undefined : this.#decodeEntry(entry)
   }
 
@@ -131,14 +138,14 @@ export class TypedStore<Input, Output = Input> {
   async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
     // Reserves the write's place in the client's order of writes before the async validation, so that no
     // later write overtakes it.
-    const writeOrderPlace = this.#store.reserveWriteOrderPlace([this.#prefix + key])
+    const writeOrderPlace = this.#store.reserveWriteOrderPlace([prefixedKey(this.#prefix, key)])
     try {
       const text = await this.#validateAndEncode(key, value)
       const orderedOptions =
         typeof options === 'object'
           ? withReservedPlace(writeOrderPlace, withJsonContentType(options))
           : options
-      return await this.#store.set(this.#prefix + key, text, orderedOptions)
+      return await this.#store.set(prefixedKey(this.#prefix, key), text, orderedOptions)
     } finally {
       writeOrderPlace.leave()
     }
@@ -195,21 +202,25 @@ export class TypedStore<Input, Output = Input> {
   /** Like `Store.register`. */
   async register(key: string, value: Input, options: RegisterOptions = {}): Promise<Registration> {
     const text = await this.#validateAndEncode(checkUnicode(key, 'key', 'invalid-key'), value)
-    const registration = await this.#store.register(this.#prefix + key, text, withJsonContentType(options))
+    const registration = await this.#store.register(
+      prefixedKey(this.#prefix, key),
+      text,
+      withJsonContentType(options),
+    )
     const close = () => registration.close()
     return { key, signal: registration.signal, close, [Symbol.asyncDispose]: close }
   }
 
   async delete(key: string, options: DeleteOptions = {}): Promise<Deleted> {
-    return this.#store.delete(this.#prefix + key, options)
+    return this.#store.delete(prefixedKey(this.#prefix, key), options)
   }
 
   async exists(key: string, options: ReadOptions = {}): Promise<boolean> {
-    return this.#store.exists(this.#prefix + key, options)
+    return this.#store.exists(prefixedKey(this.#prefix, key), options)
   }
 
   async touch(key: string, options: TouchOptions): Promise<{ readonly expires?: Date } | undefined> {
-    return this.#store.touch(this.#prefix + key, options)
+    return this.#store.touch(prefixedKey(this.#prefix, key), options)
   }
 
   /** Like `Store.getMany`: one value for each key, in order, and undefined for each missing key. */
@@ -219,7 +230,7 @@ export class TypedStore<Input, Output = Input> {
   ): Promise<(Output | undefined)[]> {
     const unprefixedKeys = [...requireList(keys, 'keys')]
     const values = await this.#store.getMany(
-      unprefixedKeys.map((key) => this.#prefix + key),
+      unprefixedKeys.map((key) => prefixedKey(this.#prefix, key)),
       options,
     )
     return Promise.all(
@@ -235,11 +246,14 @@ export class TypedStore<Input, Output = Input> {
     options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
     const entryPairs = Array.from(entries, ([key, value]) => [key, value] as const)
-    const writeOrderPlace = this.#store.reserveWriteOrderPlace(entryPairs.map(([key]) => this.#prefix + key))
+    const writeOrderPlace = this.#store.reserveWriteOrderPlace(
+      entryPairs.map(([key]) => prefixedKey(this.#prefix, key)),
+    )
     try {
       const encodedEntries = await Promise.all(
         entryPairs.map(
-          async ([key, value]) => [this.#prefix + key, await this.#validateAndEncode(key, value)] as const,
+          async ([key, value]) =>
+            [prefixedKey(this.#prefix, key), await this.#validateAndEncode(key, value)] as const,
         ),
       )
       const jsonOptions = withJsonContentType(options)
@@ -264,7 +278,7 @@ export class TypedStore<Input, Output = Input> {
       checkUnicode(key, 'key', 'invalid-key'),
     )
     return this.#store.deleteMany(
-      unprefixedKeys.map((key) => this.#prefix + key),
+      unprefixedKeys.map((key) => prefixedKey(this.#prefix, key)),
       options,
     )
   }
@@ -355,7 +369,7 @@ export class TypedStore<Input, Output = Input> {
     const selection =
       options.key === undefined
         ? { prefix: this.#prefix + (options.prefix ?? '') }
-        : { key: this.#prefix + options.key }
+        : { key: prefixedKey(this.#prefix, options.key) }
     const changes = listWithoutLocks((query) => this.#store.history(query), { ...options, ...selection })
     for await (const { before, after, ...change } of changes) {
       const key = change.key.slice(this.#prefix.length)
@@ -380,7 +394,8 @@ export class TypedStore<Input, Output = Input> {
     onInvalid,
     ...options
   }: WatchOptions & OnInvalidOptions = {}): AsyncIterable<TypedWatchEvent<Output>> {
-    const addPrefix = (names: WatchOptions['key']) => [names ?? []].flat().map((name) => this.#prefix + name)
+    const addPrefix = (names: WatchOptions['key']) =>
+      [names ?? []].flat().map((name) => prefixedKey(this.#prefix, name))
     const prefix = addPrefix(options.prefix)
     const key = addPrefix(options.key)
     if (prefix.length + key.length === 0) prefix.push(this.#prefix)

@@ -202,3 +202,30 @@ it('a typed store reads a counter as a number, and setJson() stores the bigint t
   expect(await store.getText('report')).toBe('{"visits":3,"most":9007199254740991}')
   await expect(store.setJson('report', [2n ** 53n])).rejects.toThrow('store it as a string')
 })
+
+describe('a key that is not a string', () => {
+  const counts = store.typed(z.number(), { prefix: 'count/' })
+
+  it.each([undefined, null, Number.NaN, false, {}, Promise.resolve('7')])(
+    'is refused if it is no id: %s',
+    async (id) => {
+      const key = id as never
+      for (const call of [
+        () => counts.set(key, 1),
+        () => counts.setMany([[key, 1]]),
+        () => counts.get(key),
+        () => counts.getMany([key]),
+        () => counts.exists(key),
+        () => counts.touch(key, { ttl: '1h' }),
+        () => counts.delete(key),
+        async () => counts.watch({ key: [key] }),
+      ])
+        await expect(call(), String(call)).rejects.toMatchObject({ code: 'invalid-key' })
+    },
+  )
+
+  it.each([7, 7n, { toString: () => '7' }])('is converted if it is an id: %s', async (id) => {
+    await counts.set(id as never, 1)
+    expect(await store.getJson('count/7')).toBe(1)
+  })
+})
