@@ -21,7 +21,10 @@ const routePlaceholders: Readonly<Record<string, string>> = {
   apps: '{id}',
   members: '{id}',
   login: '{rule}',
+  leases: '{lease}',
 }
+
+const collectionItemPattern = new RegExp(`/(${Object.keys(routePlaceholders).join('|')})/[^/]+`)
 
 export class CallSpan {
   readonly #tracing: Tracing
@@ -105,7 +108,7 @@ function spanNameAndAttributesOf(request: TracedRequest): {
   const { method, path } = request
   const [route = ''] = path.split('?')
   const routeTemplate = route.replace(
-    /\/(stores|tokens|apps|members|login)\/[^/]+/,
+    collectionItemPattern,
     (_, collection: string) => `/${collection}/${routePlaceholders[collection]}`,
   )
   const store = /^\/v1\/stores\/([^/]+)/.exec(route)?.[1]

@@ -1,7 +1,10 @@
 // The OpenTelemetry spans of an application's calls, and the trace context that the nodes get.
 
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { context, trace } from '@opentelemetry/api'
 import { describe, expect, it } from 'vitest'
+import { CallSpan } from '../../../src/sdk/transport/call-span.ts'
 import { fakeCluster } from '../../support/fake-cluster.ts'
 import { recordSpans, traceparentOf } from '../../support/spans.ts'
 
@@ -47,6 +50,17 @@ describe('a call in an application with OpenTelemetry', () => {
       ['GET /v1/stores/{store}/keys', 'default'],
     ])
     expect(first.seen.at(-1)?.path).toContain('secret')
+  })
+
+  it('has the name of its route for each route of the manual, without any id', () => {
+    const manual = readFileSync(join(import.meta.dirname, '../../../docs/rest.md'), 'utf8')
+    const routes =
+      manual.match(/(?<=^\| `[A-Z, ]+ )\/v1\/[^`]+/gm)?.filter((route) => !route.includes('{key}')) ?? []
+    expect(routes).toContain('/v1/leases/{lease}/renew')
+    const take = recordClientSpans()
+    for (const route of routes)
+      CallSpan.begin({ method: 'POST', path: route.replace(/\{\w+\}/g, 'a7') })?.endWithSuccess()
+    expect(take().map(({ name }) => name)).toEqual(routes.map((route) => `POST ${route}`))
   })
 
   it("calls that share a batch request send the first call's trace context, and the other calls' spans link to its span", async () => {
