@@ -19,6 +19,12 @@ const maxExactTimeoutMs = 500
 const coarseStepMs = 16
 
 /**
+ * A timer that fires later than this shows that the program stood still, as in a frozen function. Responses
+ * may then wait unread in the sockets, so the handlers wait this long once more.
+ */
+const pauseMs = 100
+
+/**
  * Calls each handler once at its time, unless it is cleared before. All times are values of
  * `performance.now()`.
  */
@@ -29,6 +35,7 @@ export class Timeouts {
   /** Runs only while there are handlers, so that it does not keep an idle process alive. */
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerDueAt = Number.POSITIVE_INFINITY
+  #isWaitingAfterPause = false
 
   /**
    * Schedules the handler for the time `at`, and never calls it early. The handler must have no timeout yet.
@@ -54,7 +61,9 @@ export class Timeouts {
       this.#dueTimes[handlerIndex] = dueTime
       lastHandler.timerIndex = handlerIndex
     }
-    if (this.#handlers.length === 0) this.#stopTimer()
+    if (this.#handlers.length > 0) return
+    this.#stopTimer()
+    this.#isWaitingAfterPause = false
   }
 
   #stopTimer(): void {
@@ -76,6 +85,11 @@ export class Timeouts {
    */
   #onTimer(): void {
     const now = performance.now()
+    this.#isWaitingAfterPause = !this.#isWaitingAfterPause && now - this.#timerDueAt > pauseMs
+    if (this.#isWaitingAfterPause) {
+      this.#setTimerFor(now + pauseMs, now)
+      return
+    }
     const dueHandlers = this.#handlers.filter(
       (_, handlerIndex) => (this.#dueTimes[handlerIndex] ?? now) <= now,
     )

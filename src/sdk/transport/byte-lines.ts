@@ -2,6 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { withResolvers } from '../support/runtime.ts'
+import { Timeouts } from '../support/timeouts.ts'
 
 export type BodyStream = ReadableStream<Uint8Array<ArrayBuffer>>
 
@@ -90,17 +91,19 @@ function readChunk(reader: Reader, { idleTimeoutMs, signal }: StreamReadOptions)
   signal?.throwIfAborted()
   const { promise, resolve, reject } = withResolvers<StreamRead>()
   const onAbort = (): void => reject(signal?.reason)
-  const timer = setTimeout(
-    () =>
-      reject(
-        new TrivetError('deadline-exceeded', `The response stalled: no data arrived for ${idleTimeoutMs} ms`),
-      ),
-    idleTimeoutMs,
-  )
+  const onTimeout = () =>
+    reject(
+      new TrivetError('deadline-exceeded', `The response stalled: no data arrived for ${idleTimeoutMs} ms`),
+    )
+  // Not a plain timer, which would blame the node for a pause of this program.
+  const timeouts = new Timeouts()
+  const handler = { timerIndex: -1, onTimeout }
+  const now = performance.now()
+  timeouts.set(handler, now + idleTimeoutMs, now)
   signal?.addEventListener('abort', onAbort, { once: true })
   reader.read().then(resolve, reject)
   return promise.finally(() => {
-    clearTimeout(timer)
+    timeouts.clear(handler)
     signal?.removeEventListener('abort', onAbort)
   })
 }

@@ -54,6 +54,25 @@ describe('the timer that the timeouts of all calls share', () => {
     expect(ended).toEqual([50, 200, 400])
   })
 
+  it('lets responses in after each pause of the program, but delays a timeout only once', () => {
+    const timeouts = inVirtualTime()
+    const clock = vi.spyOn(performance, 'now')
+    const fireLate = () => {
+      clock.mockReturnValue(performance.now() + 7000)
+      vi.advanceTimersToNextTimer()
+    }
+    for (const hasResponse of [true, true, false, false]) {
+      const handler = { timerIndex: -1, onTimeout: vi.fn() }
+      timeouts.set(handler, performance.now() + 5000, performance.now())
+      fireLate()
+      expect(handler.onTimeout).not.toHaveBeenCalled()
+      if (hasResponse) timeouts.clear(handler)
+      fireLate()
+      expect(handler.onTimeout).toHaveBeenCalledTimes(hasResponse ? 0 : 1)
+    }
+    clock.mockRestore()
+  })
+
   it('uses one timer for all handlers, and stops it when the last handler is cleared', () => {
     const timeouts = inVirtualTime()
     const handlers = Array.from({ length: 100 }, newHandler)
