@@ -51,6 +51,7 @@ import type { UndoBackend } from '../model/undo-types.ts'
 import { workOfOperation, workOfRangeDelete, workOfTransaction } from '../model/work.ts'
 import { type WriteOrderOptions, writeOrderOption, writeTargetsOf } from '../model/write-order.ts'
 import { isProgrammingError } from '../support/failures.ts'
+import { isBrowser } from '../support/runtime.ts'
 import { linesOf } from '../transport/byte-lines.ts'
 import { pack } from '../transport/codec.ts'
 import { keyPath, queryString, storePath } from '../transport/paths.ts'
@@ -334,8 +335,14 @@ export class RestBackend implements Backend {
 
   #read<O extends SingleOperation>(operation: O, options: ReadOptions): Promise<SingleResult<O>> {
     const consistencyParameters = consistencyParametersOf(options)
+    // A browser always reads in a batch. It would cache a GET's value, and send a preflight for each key's URL.
     const buildSingleRequest = () =>
-      keyRequest(operation, { method: operation.op === 'get' ? 'GET' : 'HEAD', query: consistencyParameters })
+      isBrowser
+        ? undefined
+        : keyRequest(operation, {
+            method: operation.op === 'get' ? 'GET' : 'HEAD',
+            query: consistencyParameters,
+          })
     // The query string of a batch request applies to all its reads. So a read with consistency options gets a
     // `batchQueryString`, and shares a batch only with reads that have the same one.
     const hasDefaultConsistency =

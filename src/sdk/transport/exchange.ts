@@ -48,10 +48,17 @@ export type ExchangeResponse = {
 }
 
 /**
- * The `fetch` options of every request. Redirects are not followed, because Trivet never sends one. A
- * browser's cookies and cache are turned off, because they must not affect a read.
+ * The `fetch` options of every request. Redirects are not followed, because Trivet never sends one. Cookies
+ * and caches, such as that of Next.js, must not affect a read.
+ *
+ * In a browser, `no-store` would also turn off the cache of CORS preflights. It is not needed there: a node
+ * forbids storing every response but that to the GET of a key, and browsers read keys in batches instead.
  */
-export const fetchDefaults = { redirect: 'manual', credentials: 'omit', cache: 'no-store' } as const
+export const fetchDefaults = {
+  redirect: 'manual',
+  credentials: 'omit',
+  cache: isBrowser ? 'default' : 'no-store',
+} as const
 
 export const userAgent = 'trivet-sdk'
 

@@ -52,10 +52,27 @@ async function call(
     .catch(String)
 }
 
-/** The global functions that the page exposes to the test. */
-export type PageGlobals = { readonly follow: typeof follow; readonly call: typeof call }
+/** Writes one key 20 times. After each write it reads that key, another key and a listing. */
+async function repeat({ endpoints, token }: Omit<Asked, 'name'>): Promise<void> {
+  await using client = connect({ endpoints, token, timeout: '15s' })
+  const store = client.store('default')
+  for (let round = 0; round < 20; round++) {
+    await store.set('note', `${round}`)
+    await store.get(`other/${round}`)
+    const [listed] = await Array.fromAsync(store.entries({ prefix: 'note' }))
+    if (listed?.text() !== `${round}` || (await store.getText('note')) !== `${round}`)
+      throw new Error('A read is stale')
+  }
+}
 
-Object.assign(globalThis, { run, follow, call })
+/** The global functions that the page exposes to the test. */
+export type PageGlobals = {
+  readonly follow: typeof follow
+  readonly call: typeof call
+  readonly repeat: typeof repeat
+}
+
+Object.assign(globalThis, { run, follow, call, repeat })
 
 /** The part of a web worker's global object that this file uses. Node's types do not declare it. */
 type WorkerScope = {

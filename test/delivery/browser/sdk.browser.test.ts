@@ -125,6 +125,30 @@ describe('one endpoint', () => {
     }
   }, 90_000)
 
+  it('repeated calls need no further preflight, and get no response that the browser may store', async () => {
+    const { endpoints, token } = asked('')
+    const countPreflights = async () => {
+      const metrics = await fetch(`${endpoints[0]}/metrics`, {
+        headers: { authorization: `Bearer ${token}` },
+      })
+      return Number(/_count\{method="OPTIONS".* (\d+)/.exec(await metrics.text())?.[1] ?? 0)
+    }
+    await using tab = await browser.newPage()
+    await tab.goto(page.url())
+    const cacheControls = new Set<unknown>()
+    tab.on('response', (response) => {
+      if (response.url().includes('/v1/')) cacheControls.add(response.headers()['cache-control'])
+    })
+    const before = await countPreflights()
+    await tab.evaluate((task) => (globalThis as unknown as PageGlobals).repeat(task), {
+      endpoints: endpoints.slice(0, 1),
+      token,
+    })
+    // One for each URL: the session, the written key, the batch and the listing.
+    expect((await countPreflights()) - before).toBe(4)
+    expect(cacheControls).toEqual(new Set(['no-store']))
+  })
+
   it("the SDK's error names CORS as a likely cause when the page's origin is not allowed", async () => {
     await using tab = await browser.newPage()
     const origin = new URL(page.url()).origin.replace('127.0.0.1', 'localhost')
