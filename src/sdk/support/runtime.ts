@@ -21,7 +21,8 @@ export function oncePerTick<Value>(create: () => Value): () => Value {
   return () => {
     if (cachedValue === undefined) {
       cachedValue = create()
-      queueMicrotask(() => {
+      // Not `queueMicrotask`, which Jest's fake timers replace.
+      void Promise.resolve().then(() => {
         cachedValue = undefined
       })
     }

@@ -145,6 +145,28 @@ describe('inside its hosts', () => {
     expect(JSON.parse(report)).toMatchObject({ success: true, numPassedTests: 1 })
   })
 
+  it.each([
+    { name: 'jest', args: ['node_modules/jest/bin/jest.js', '--json', '--cacheDirectory', 'cache'] },
+    {
+      name: 'vi',
+      args: [join(root, 'node_modules/vitest/vitest.mjs'), 'run', '--globals', '--reporter=json'],
+    },
+  ])('the SDK package works under fake timers, and after them: $name', async ({ name, args }) => {
+    await writeFiles(cwd, {
+      'timers.test.js': `${exercise}
+      const client = require('trivet-sdk').connect(${JSON.stringify(connection)})
+      afterAll(() => client.close())
+      test.each(['useFakeTimers', 'useRealTimers'])('%s', async (use) => {
+        ${name}[use]()
+        expect(await Promise.all([1, 2].map((id) => exercise(client, use + id)))).toEqual(Array(2).fill('${exercised}'))
+      }, 60_000)`,
+    })
+    await run(process.execPath, [...args, `--outputFile=${name}.json`, 'timers.test.js'], { cwd })
+    expect(JSON.parse(await readFile(join(cwd, `${name}.json`), 'utf8'))).toMatchObject({
+      numPassedTests: 2,
+    })
+  })
+
   it.each(['commonjs', 'node16'])(
     'the SDK package compiles with TypeScript 5 and "module": "%s"',
     async (module) => {

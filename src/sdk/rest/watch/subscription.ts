@@ -109,7 +109,7 @@ export class Subscription {
    * Tracks the writes that the client has begun since this watch was created, because the watch must report
    * them. It has the number of those in flight, and the lowest revision of those that have finished.
    */
-  readonly #writesSinceCreation = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY }
+  readonly #writesSinceCreation = { inFlight: 0, minRevision: Number.POSITIVE_INFINITY, onEnded: () => {} }
 
   constructor({ prefix = [], key = [], from, snapshot }: WatchOptions) {
     this.filter = new KeyFilter([prefix].flat(), [key].flat())
@@ -186,6 +186,7 @@ export class Subscription {
     const onWriteEnded = (revision: number): void => {
       writesSinceCreation.inFlight -= 1
       writesSinceCreation.minRevision = Math.min(writesSinceCreation.minRevision, revision)
+      writesSinceCreation.onEnded()
     }
     writesSinceCreation.inFlight += 1
     // A failed write has no event that the watch could miss.
@@ -203,9 +204,14 @@ export class Subscription {
    */
   async chooseStartPosition(revision: number): Promise<boolean> {
     const deadline = performance.now() + maxWriteWaitMs
-    // Polls instead of awaiting the writes, because in Cloudflare Workers a request must not await the
-    // promise of another request.
-    while (this.#writesSinceCreation.inFlight > 0 && performance.now() < deadline) await sleep(2, undefined)
+    while (this.#writesSinceCreation.inFlight > 0 && performance.now() < deadline) {
+      // Only Cloudflare Workers poll, because there a request must not await the promise of another request.
+      if (hasIsolatedRequests) await sleep(2, undefined)
+      else
+        await new Promise<void>((resolve) => {
+          this.#writesSinceCreation.onEnded = resolve
+        })
+    }
     const startRevision = Math.min(this.#writesSinceCreation.minRevision - 1, revision)
     this.#position = { revision: startRevision }
     return startRevision < revision
