@@ -36,11 +36,13 @@ const programmingErrorPattern =
 const workerdMisusePattern = /^Disallowed operation|^Cannot perform I\/O|is not implemented/
 
 /**
- * Whether an error of `fetch` or of a stream is a bug or a missing feature of the runtime. Such an error is
- * never retried.
+ * Whether an error of `fetch` or of a stream is a bug, a missing feature of the runtime, or a signal of a
+ * framework. Such an error is never retried, and reaches the caller unchanged.
  */
 export function isProgrammingError(error: unknown): boolean {
   if (!isInstance(error, 'Error') || isTrivetError(error)) return false
+  // While Next.js prerenders a page, its `fetch` throws an error with a `digest` to make the page dynamic.
+  if (typeof Object(error).digest === 'string') return true
   const { name, message, cause } = error as Error
   const code: unknown = Object(error).code ?? Object(cause).code
   if (typeof code === 'string') return /^(UND_)?ERR_INVALID_(ARG|URL|CHAR|HTTP_TOKEN|THIS)/.test(code)

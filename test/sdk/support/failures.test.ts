@@ -68,6 +68,7 @@ it('distinguishes programming errors from the network errors that fetch throws i
     new Error('Disallowed operation called within global scope.'),
     runInNewContext('new ReferenceError("fetch is not defined")'),
     coded('UND_ERR_INVALID_ARG'),
+    Object.assign(new Error('Dynamic server usage'), { digest: 'DYNAMIC_SERVER_USAGE' }),
   ]
   expect([...failures, ...bugs].filter(isProgrammingError)).toEqual(bugs)
 })
