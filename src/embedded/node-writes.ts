@@ -19,6 +19,7 @@ import { Timeouts } from '../sdk/support/timeouts.ts'
 import type { DataCommand } from '../service/idempotency.ts'
 import type { Call } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
+import { keyCountOf } from '../service/transactions.ts'
 
 export type EmbeddedWrite<Result> = {
   readonly call: Call
@@ -78,7 +79,8 @@ export class NodeWrites {
         const commands = preparations.flatMap((one) =>
           one.status === 'fulfilled' ? [one.value.command] : [],
         )
-        const wait = { deadline, signal: isAlone ? signal : undefined }
+        const keyCount = commands.reduce((sum, command) => sum + keyCountOf(command), 0)
+        const wait = { deadline, keyCount, signal: isAlone ? signal : undefined }
         const settled =
           commands.length === 0 ? [] : await this.#service.writes.executeCommands(commands, wait)
         return new Map(commands.map((command, at) => [command, settled[at]]))

@@ -83,11 +83,11 @@ export class NodeState implements LocalState {
     return this.#machine?.revision ?? 0
   }
 
-  /** The last log index that the state has applied; 0 while there is no state. */
   get versionInForce(): number {
     return this.#machine?.commandVersion ?? 0
   }
 
+  /** The last log index that the state has applied; 0 while there is no state. */
   get lastApplied(): number {
     return this.#machine?.lastApplied ?? 0
   }

@@ -12,7 +12,7 @@ const keysPerCall = 500
 const written = { revision: 1, created: true, changed: true, deleted: true }
 const committed = JSON.stringify({ succeeded: true, revision: 1, results: Array(keysPerCall).fill(written) })
 
-function withServer(server: Server, test: (store: Store) => Promise<void>): Promise<unknown> {
+async function withServer(server: Server, test: (store: Store) => Promise<void>): Promise<void> {
   let openRequests = 0
   const fetch = async (url: string, { body }: RequestInit): Promise<Response> => {
     await delay(server.roundTripMs)
@@ -27,7 +27,7 @@ function withServer(server: Server, test: (store: Store) => Promise<void>): Prom
     openRequests -= 1
     return new Response(committed)
   }
-  return simulate({ nodes: 1 }, async ({ endpoints, token }) => {
+  await simulate({ nodes: 1 }, async ({ endpoints, token }) => {
     const store = connect({ endpoints, token, fetch }).store('default')
     await store.set('opens the session', '')
     await test(store)
