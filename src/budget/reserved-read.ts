@@ -4,7 +4,7 @@
 // values that exceed it. The caller then drops the result, waits for enough memory, and reads again.
 
 import type { WaitOptions } from '../node/node-api.ts'
-import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, type ValueBudget, valueSize } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type { KeyReader } from '../store/model/reads.ts'
 import { maxResponseBytes, maxUnreservedBytes } from './budget.ts'
@@ -64,17 +64,18 @@ export function readWithoutReserving(
  * Returns the items in the order of the keys, at one revision. Afterwards the reservation covers their
  * values. Rejects like `Reservation.resize`.
  */
-export async function readWithReservedMemory(read: ReservedRead): Promise<ReadItems> {
-  const {
-    state,
-    namespace,
-    keys,
-    valueCount = keys.length,
-    reservation,
-    expectedBytes,
-    costOf = unchangedSize,
-    maxBytes = maxResponseBytes,
-  } = read
+export function readWithReservedMemory(read: ReservedRead): Promise<ReadItems> {
+  const { state, namespace, keys, valueCount = keys.length } = read
+  return reserveAndRead(read, valueCount, (budget) => state.getAll(namespace, keys, budget))
+}
+
+/** Like `readWithReservedMemory`, for any read of items. Returns the result of the last call of `readItems`. */
+export async function reserveAndRead(
+  read: Omit<ReservedRead, 'state' | 'namespace' | 'keys' | 'valueCount'>,
+  valueCount: number,
+  readItems: (budget: ValueBudget) => Promise<ReadItems>,
+): Promise<ReadItems> {
+  const { reservation, expectedBytes, costOf = unchangedSize, maxBytes = maxResponseBytes } = read
   let readLimitBytes =
     expectedBytes ?? Math.min(valueCount * maxUnreservedBytes, maxFirstAttemptBytes, maxBytes)
   if (expectedBytes === undefined && !reservation.tryResize(costOf(readLimitBytes)))
@@ -87,9 +88,7 @@ export async function readWithReservedMemory(read: ReservedRead): Promise<ReadIt
         await read.authorize()
       }
     }
-    const items = await reservation.keepReservedDuring(
-      state.getAll(namespace, keys, { maxBytes: readLimitBytes, valueCount }),
-    )
+    const items = await reservation.keepReservedDuring(readItems({ maxBytes: readLimitBytes, valueCount }))
     const { bytes, areAllLoaded, exceedsMaxBytes } = measureValues(items.slice(0, valueCount), maxBytes)
     if (exceedsMaxBytes && read.needsAllValuesOrNone === true) return items
     if (areAllLoaded && reservation.tryResize(costOf(bytes))) return items

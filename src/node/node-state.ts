@@ -13,7 +13,9 @@ import type {
   ConsistentRead,
   HistoryQuery,
   HistoryResults,
+  ItemsAtRevision,
   KeyList,
+  KeyOfStore,
   KeyRange,
   ListPage,
   ListQuery,
@@ -164,6 +166,14 @@ export class NodeState implements LocalState {
     return this.#readUnexpired(
       (reads) => reads.getAll(store, keys, budget),
       (items) => items,
+    )
+  }
+
+  getAcrossStores(keys: readonly KeyOfStore[], budget: ValueBudget): Promise<ItemsAtRevision> {
+    this.#countReads(keys.length)
+    return this.#readUnexpired(
+      (reads) => reads.getAcrossStores(keys, budget),
+      ({ items }) => items,
     )
   }
 

@@ -1,10 +1,11 @@
-// Serves a read-only transaction on one store from this node's state, without the log, if the client allows
-// bounded staleness.
+// Serves a transaction that only reads from this node's state, after a read barrier and without the log.
 
-import { responseCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { StaleReadLimits } from '../node/node-api.ts'
 import { maxReadBytes } from '../store/model/bounds.ts'
+import type { Operation, TransactionCondition } from '../store/model/commands.ts'
+import { valueSize } from '../store/model/items.ts'
+import { isMet } from '../store/model/operations.ts'
 import { type Response, responseOfRead } from './operations.ts'
 import type { Permit } from './permit.ts'
 import { requireTrivetError } from './refusals.ts'
@@ -19,65 +20,78 @@ type ReadOptions = {
   readonly openReservation?: () => Reservation
 }
 
-/**
- * The outcome of a read-only transaction. All results were read at one revision, which is at most `revision`.
- */
-type ReadOutcome = { readonly succeeded: true; readonly revision: number; readonly results: Response[] }
+/** The outcome of a read-only transaction. Its conditions and results show the state at `revision`. */
+type ReadOutcome = { readonly succeeded: boolean; readonly revision: number; readonly results: Response[] }
+
+type ReadOperation = Operation & { readonly type: 'get' | 'head' | 'exists' }
 
 const refusalCodes: readonly string[] = ['access-denied', 'no-such-store', 'invalid-key']
 
 /**
- * Serves a simple read-only transaction from this node's state. The transaction must have no conditions, and
- * its operations must be reads of one type in one store.
+ * Serves a transaction in which neither branch writes. The caller must not pass a transaction with a request id,
+ * because only the log remembers an outcome for a retry.
  *
- * Returns undefined for any other transaction, and also if a read is refused. The caller must then use
- * `Transactions.execute`, which produces the usual error.
+ * Returns undefined for any other transaction, if a read is refused, and if the values are too large for one
+ * response. The caller must then use `Transactions.execute`, which produces the usual error.
  */
 export async function tryReadTransaction(
-  { auth, reads, status }: Service,
+  { auth, reads }: Service,
   caller: Permit,
-  { conditions, onSuccess, onFailure }: Transaction,
+  transaction: Transaction,
   { staleness, openReservation }: ReadOptions,
 ): Promise<ReadOutcome | undefined> {
-  const [firstOperation] = onSuccess
-  if (staleness === undefined || firstOperation === undefined || conditions.length + onFailure.length > 0)
-    return undefined
-  const { type, store } = firstOperation
-  if (type !== 'get' && type !== 'exists' && type !== 'head') return undefined
-  const keys = onSuccess.flatMap((operation) =>
-    operation.type === type && operation.store === store ? [operation.key] : [],
-  )
-  if (keys.length < onSuccess.length) return undefined
+  const { conditions, onSuccess, onFailure } = transaction
+  if (!onSuccess.every(isRead) || !onFailure.every(isRead)) return undefined
+  // Both branches are read, so that one read decides everything. The parts that need values come first.
+  const parts = [...conditions, ...onSuccess, ...onFailure]
+  const partsWithValue = parts.filter(needsValue)
+  const orderedParts = [...partsWithValue, ...parts.filter((part) => !needsValue(part))]
+  const valueCount = partsWithValue.length
   try {
     const permit = await auth.authorize({
       ...caller,
       mode: 'read',
-      staleness,
-      target: { store, access: 'read' },
+      staleness: mayBeStale(transaction) ? staleness : undefined,
     })
-    const authorize = auth.authorizerForTargets(permit)
-    for (const within of keys) authorize({ store, access: 'read', within })
-    const maxBytes = type === 'get' ? maxReadBytes : 0
-    const reservation = type === 'get' ? openReservation?.() : undefined
-    const items = await (reservation === undefined
-      ? reads.getManyWithoutReserving(permit, keys, maxBytes)
-      : reads.getMany(permit, keys, {
-          reservation,
-          maxBytes,
-          costOf: responseCost,
-          needsAllValuesOrNone: true,
-        }))
-    if (type === 'get' && items.some((item) => item !== undefined && item.value === undefined)) {
+    const reservation = valueCount > 0 ? openReservation?.() : undefined
+    const { items, revision } = await reads.getAcrossStores(permit, orderedParts, {
+      valueCount,
+      maxBytes: maxReadBytes,
+      reservation,
+    })
+    if (items.some((item, at) => at < valueCount && item !== undefined && item.value === undefined)) {
       reservation?.forceResize(0)
       return undefined
     }
-    return {
-      succeeded: true,
-      revision: status.revision,
-      results: items.map((item) => responseOfRead(type, item)),
-    }
+    const itemsByPart = new Map(orderedParts.map((part, at) => [part, items[at]]))
+    const succeeded = conditions.every((condition) => {
+      const item = itemsByPart.get(condition)
+      return isMet(condition, item && { revision: item.revision, size: valueSize(item), value: item.value })
+    })
+    const results = (succeeded ? onSuccess : onFailure).map((read) =>
+      responseOfRead(read.type, itemsByPart.get(read)),
+    )
+    return { succeeded, revision, results }
   } catch (error) {
     if (refusalCodes.includes(requireTrivetError(error).code)) return undefined
     throw error
   }
+}
+
+function isRead(operation: Operation): operation is ReadOperation {
+  return operation.type === 'get' || operation.type === 'head' || operation.type === 'exists'
+}
+
+function needsValue({ type }: ReadOperation | TransactionCondition): boolean {
+  return type === 'get' || type === 'value'
+}
+
+/** `maxStale` applies only to reads of one type in one store. Callers rely on all others being linearizable. */
+function mayBeStale({ conditions, onSuccess, onFailure }: Transaction): boolean {
+  const [first] = onSuccess
+  return (
+    first !== undefined &&
+    conditions.length + onFailure.length === 0 &&
+    onSuccess.every(({ type, store }) => type === first.type && store === first.store)
+  )
 }

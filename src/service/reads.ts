@@ -2,14 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { maxUnreservedBytes } from '../budget/budget.ts'
+import { responseCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import { listWithReservedMemory } from '../budget/reserved-page.ts'
-import { type ReservedRead, readWithoutReserving, readWithReservedMemory } from '../budget/reserved-read.ts'
+import {
+  type ReservedRead,
+  readWithoutReserving,
+  readWithReservedMemory,
+  reserveAndRead,
+} from '../budget/reserved-read.ts'
 import type { WatchQuery, WatchStream } from '../node/node-api.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
 import { forEachGroupYielding, forEachYielding, itemsPerStep } from '../runtime/yielding.ts'
-import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
-import type { KeyRange, KeyReader, ListPage, ListQuery } from '../store/model/reads.ts'
+import { type ItemOrMetadata, type ValueBudget, valueSize } from '../store/model/items.ts'
+import type { ItemsAtRevision, KeyRange, KeyReader, ListPage, ListQuery } from '../store/model/reads.ts'
 import { ServicePart } from './context.ts'
 import { checkBounds, checkDelimiters, checkKey, type KeyRangeBounds } from './limits.ts'
 import { PastState } from './past-state.ts'
@@ -29,10 +35,7 @@ type GetOptions = {
   readonly needsValue?: (item: ItemOrMetadata) => boolean
 }
 
-type GetManyOptions = Pick<
-  ReservedRead,
-  'reservation' | 'costOf' | 'expectedBytes' | 'maxBytes' | 'needsAllValuesOrNone'
->
+type GetManyOptions = Pick<ReservedRead, 'reservation' | 'costOf' | 'expectedBytes' | 'maxBytes'>
 
 type ScanOptions = {
   readonly values: boolean
@@ -136,6 +139,44 @@ export class Reads extends ServicePart {
     const items = await readWithoutReserving(this.#keyReaderOf(permit), permit.namespace, keys, maxBytes)
     this.auth.tokenLoad.countReadItems(permit, items)
     return items
+  }
+
+  /**
+   * Reads keys of any granted stores at one revision. The permit needs no store. The first `valueCount` items
+   * have their values, unless these exceed `maxBytes` together. Without a reservation, the caller must reserve
+   * that memory.
+   */
+  async getAcrossStores(
+    permit: Permit,
+    keys: readonly { readonly store: string; readonly key: Uint8Array }[],
+    {
+      valueCount,
+      maxBytes,
+      reservation,
+    }: Required<ValueBudget> & { readonly reservation: Reservation | undefined },
+  ): Promise<ItemsAtRevision> {
+    const resolveKeys = (currentPermit: Permit) => {
+      const authorize = this.auth.authorizerForTargets(currentPermit)
+      return keys.map(({ store, key }) => {
+        const storePermit = authorize({ store, access: 'read', within: key })
+        this.#checkKeys(storePermit, [key])
+        return { store: storePermit.namespace, key }
+      })
+    }
+    const resolvedKeys = resolveKeys(permit)
+    let revision = 0
+    const readItems = async (budget: ValueBudget) => {
+      const result = await this.node.state.getAcrossStores(resolvedKeys, budget)
+      revision = result.revision
+      return result.items
+    }
+    const authorize = async () => resolveKeys(await this.auth.reauthorize(permit))
+    const options = { wait: permit, authorize, maxBytes, costOf: responseCost, needsAllValuesOrNone: true }
+    const items = await (reservation === undefined
+      ? readItems({ maxBytes, valueCount })
+      : reserveAndRead({ ...options, reservation }, valueCount, readItems))
+    this.auth.tokenLoad.countReadItems(permit, items)
+    return { items, revision }
   }
 
   /** Returns the prefixes inside `within` that the permit may list or watch, sorted and without overlap. */

@@ -193,6 +193,7 @@ export class StateMachine {
       overlay: rowWriter.overlay,
       stores,
       tombstones,
+      revision: () => appliedState.revision,
       expiryCutoff: () => appliedState.expiryCutoff,
       runGuardedRead: this.#guard.readIfUsable,
       checkUsable: () => this.#guard.checkUsable(),

@@ -25,7 +25,7 @@ import type { ItemOrMetadata, ValueBudget } from '../store/model/items.ts'
 import type { LeaseQuery } from '../store/model/leases.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
-import type { HistoryQuery, KeyRange, ListQuery, PageSize } from '../store/model/reads.ts'
+import type { HistoryQuery, KeyOfStore, KeyRange, ListQuery, PageSize } from '../store/model/reads.ts'
 import { CatalogSync } from './catalog-sync.ts'
 import { historyBytesIn, maxMessageBytes, splitIntoParts, tokenParts, valueBytesIn } from './long-results.ts'
 import { MsgpackPort } from './message-port.ts'
@@ -267,6 +267,13 @@ export class NodeHost {
           id,
           splitIntoParts(await state.getAll(store, 'ends' in keys ? unpackKeys(keys) : keys, budget)),
         ),
+      getAcrossStores: async (
+        { keys, budget }: { keys: readonly KeyOfStore[]; budget: ValueBudget },
+        id: number,
+      ) => {
+        const { items, revision } = await state.getAcrossStores(keys, budget)
+        return { revision, ...(await this.#sendAllButLastPart(id, splitIntoParts(items))) }
+      },
       /** Sets whether this client thread is available to evaluate scripts while the node is the leader. */
       evaluates: (isOn: boolean) => {
         this.#removeEvaluator?.()

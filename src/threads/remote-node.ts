@@ -34,6 +34,8 @@ import type {
   ConsistentRead,
   HistoryQuery,
   HistoryResults,
+  ItemsAtRevision,
+  KeyOfStore,
   KeyRange,
   ListPage,
   ListQuery,
@@ -128,6 +130,11 @@ class RemoteState implements StateReader {
       | ItemOrMetadata
       | undefined
     )[]
+  }
+
+  async getAcrossStores(keys: readonly KeyOfStore[], budget: ValueBudget): Promise<ItemsAtRevision> {
+    const result = await this.#nodeThread.call('getAcrossStores', { keys, budget })
+    return { items: requireAllItems(result) as ItemsAtRevision['items'], revision: result.revision }
   }
 
   async list<Query extends ListQuery>(

@@ -8,7 +8,7 @@ import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { sameBytes } from '../../runtime/bytes.ts'
 import { maxExpiryTime, maxReadBytes } from './bounds.ts'
-import type { FixedExpiry, Operation, Ttl } from './commands.ts'
+import type { FixedExpiry, Operation, TransactionCondition, Ttl } from './commands.ts'
 import { featureVersions, supports } from './features.ts'
 import type { Item } from './items.ts'
 import { isLeaseId, type LeaseExpiry, leaseIdOfTtl } from './leases.ts'
@@ -501,4 +501,21 @@ function metadataOf(record: CurrentRecord): Omit<NewRecord, 'value'> {
  */
 export function isContentType(text: string): boolean {
   return text.length <= 255 && /^[\x20-\x7e]+$/.test(text)
+}
+
+/** Whether a key's current record meets a condition of a transaction. */
+export function isMet(
+  condition: TransactionCondition,
+  currentRecord: Pick<CurrentRecord, 'revision' | 'size' | 'value'> | undefined,
+): boolean {
+  switch (condition.type) {
+    case 'revision':
+      return (currentRecord?.revision ?? 0) === condition.revision
+    case 'exists':
+      return (currentRecord !== undefined) === condition.exists
+    case 'value':
+      return currentRecord?.size === condition.value.length && sameBytes(currentRecord.value, condition.value)
+    default:
+      throw new assert.AssertionError({ message: `Unknown condition ${condition satisfies never}` })
+  }
 }

@@ -37,6 +37,10 @@ export type ListPage<Listed = Item> = {
   readonly more: boolean
 }
 
+export type KeyOfStore = { readonly store: Namespace; readonly key: Uint8Array }
+
+export type ItemsAtRevision = { readonly items: (ItemOrMetadata | undefined)[]; readonly revision: number }
+
 /** A read of a store's history. A `get` may return only the first items, if they are large. */
 export type HistoryQuery = { readonly store: Namespace } & (
   | ({ readonly type: 'get'; readonly at: HistoryPoint; readonly keys: readonly Uint8Array[] } & ValueBudget)
@@ -96,6 +100,10 @@ export interface StateReader {
     keys: readonly Uint8Array[],
     budget?: ValueBudget,
   ): Promise<(ItemOrMetadata | undefined)[]>
+  /**
+   * Like `getAll`, for keys of several stores, and tells their revision. Throws `no-such-store`.
+   */
+  getAcrossStores(keys: readonly KeyOfStore[], budget: ValueBudget): Promise<ItemsAtRevision>
   /** Returns one page of a listing. Throws `no-such-store`. */
   list<Query extends ListQuery>(
     query: Query,

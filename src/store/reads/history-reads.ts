@@ -14,7 +14,7 @@ import { readWrittenValues } from '../history/written-values.ts'
 import { isExpired } from '../model/expiry.ts'
 import { type HistoryPosition, historyPageBytes } from '../model/history.ts'
 import type { ItemOrMetadata } from '../model/items.ts'
-import { type KeyPrefix, storeNameOf } from '../model/namespaces.ts'
+import type { KeyPrefix } from '../model/namespaces.ts'
 import type { HistoryQuery, HistoryResults } from '../model/reads.ts'
 import { endOfRevision, historyHeaderKey } from '../rows/history-keys.ts'
 import { decodeHistoryHeader } from '../rows/history-rows.ts'
@@ -23,7 +23,7 @@ import type { AuditTable } from '../tables/audit.ts'
 import { isOpen } from '../tables/stores.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
-import { type KeyReadsOptions, keyPrefixOf } from './key-reads.ts'
+import { type KeyReadsOptions, requireKeyPrefix } from './key-reads.ts'
 import { itemOf, readPage } from './list.ts'
 
 type HistoryReadsOptions = Pick<KeyReadsOptions, 'database' | 'stores' | 'tombstones' | 'runGuardedRead'> & {
@@ -50,9 +50,7 @@ export class HistoryReads {
     signal: AbortSignal | undefined,
   ): Promise<HistoryResults[HistoryQuery['type']]> {
     const { stores, flush } = this.#options
-    const keyPrefix = keyPrefixOf(stores, query.store)
-    if (keyPrefix === undefined)
-      throw new TrivetError('no-such-store', `There is no store ${storeNameOf(query.store)}.`)
+    const keyPrefix = requireKeyPrefix(stores, query.store)
     if (stores.byNumber(keyPrefix.store)?.definition.history === undefined) throw noHistoryError()
     await raceWithAbort(flush(), signal)
     const runInView = this.#createViewRunner(keyPrefix.store, signal)

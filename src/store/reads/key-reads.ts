@@ -6,6 +6,7 @@
 // memory. No LevelDB snapshot is needed (`safety.md`, rule 28).
 
 import assert from 'node:assert/strict'
+import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
@@ -16,8 +17,8 @@ import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { GuardedRead } from '../engine/state-guard.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { Item, ItemOrMetadata, ValueBudget } from '../model/items.ts'
-import type { KeyPrefix, Namespace } from '../model/namespaces.ts'
-import type { KeyList } from '../model/reads.ts'
+import { type KeyPrefix, type Namespace, storeNameOf } from '../model/namespaces.ts'
+import type { ItemsAtRevision, KeyList, KeyOfStore } from '../model/reads.ts'
 import { findHidingTombstone, type Tombstone } from '../rows/tombstone.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import type { TombstoneTable } from '../tables/tombstones.ts'
@@ -31,17 +32,20 @@ export type KeyReadsOptions = {
   readonly tombstones: Pick<TombstoneTable, 'all' | 'subrangesToRead'>
   /** Returns the log time at or before which records count as expired (`model/expiry.ts`). */
   readonly expiryCutoff: () => number
+  readonly revision: () => number
   readonly runGuardedRead: GuardedRead
   readonly clock: Clock
 }
+
+type ResolvedStore = { readonly namespace: Namespace; readonly keyPrefix: KeyPrefix }
 
 /**
  * The state of a read of several keys. It allocates no object for a missing key, because a read may have
  * hundreds of thousands of keys.
  */
 type MultiKeyRead = {
-  readonly keyPrefix: KeyPrefix
-  readonly namespace: Namespace
+  /** Returns the store of the key at a position. */
+  readonly storeAt: (at: number) => ResolvedStore
   readonly keys: KeyList
   /** The caller needs the values of the first `valueCount` keys, and only the metadata of the other keys. */
   readonly valueCount: number
@@ -87,44 +91,78 @@ export class KeyReads {
 
   /** Reads several keys at one revision. See `StateReader.getAll`. */
   getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(ItemOrMetadata | undefined)[]> {
-    const { overlay, stores, runGuardedRead, clock } = this.#options
-    const { maxBytes: valueBytesLeft = Number.POSITIVE_INFINITY, valueCount = keys.length } = budget
+    const { stores, runGuardedRead } = this.#options
     return runGuardedRead(async () => {
       const keyPrefix = keyPrefixOf(stores, namespace)
-      const items = new Array<ItemOrMetadata | undefined>(keys.length).fill(undefined)
-      if (keyPrefix === undefined) return items
-      const read: MultiKeyRead = {
-        keyPrefix,
-        namespace,
-        keys,
-        valueCount,
-        items,
-        rowNames: [],
-        trackedRowNames: undefined,
-        valueBytesLeft,
-      }
-      const timeSlice = new TimeSlice(clock)
-      const allPositions = items.map((_, at) => at)
-      for (let unreadPositions = allPositions, pass = 0; unreadPositions.length > 0; pass++) {
-        const mayYield = pass < maxPassesThatMayYield
-        const nextIndex = this.#readUntilYield(read, unreadPositions, 0, mayYield ? timeSlice : undefined)
-        if (nextIndex === unreadPositions.length) break
-        read.trackedRowNames ??= new Set(read.rowNames)
-        const stopTracking = overlay.trackChanges(read.trackedRowNames)
-        try {
-          await this.#readRemainingKeys(read, unreadPositions, nextIndex, timeSlice)
-        } finally {
-          const hasChanged = stopTracking()
-          unreadPositions =
-            hasChanged === undefined ? [] : allPositions.filter((at) => hasChanged(read.rowNames[at] ?? ''))
-        }
-      }
+      if (keyPrefix === undefined) return new Array<undefined>(keys.length).fill(undefined)
+      const store = { namespace, keyPrefix }
+      const { items } = await this.#read(keys, () => store, budget)
       // The store may have been dropped and created again during the read, so start over.
-      if (stores.byNamespace(namespace)?.number !== keyPrefix.store)
-        return this.getAll(namespace, keys, budget)
-      const visibility = this.#visibility()
-      return items.map((item, at) => visibleItem(item, read.rowNames[at] ?? '', visibility))
+      return this.#isDropped(store) ? this.getAll(namespace, keys, budget) : items
     })
+  }
+
+  /** See `StateReader.getAcrossStores`. */
+  getAcrossStores(keys: readonly KeyOfStore[], budget: ValueBudget): Promise<ItemsAtRevision> {
+    return this.#options.runGuardedRead(async () => {
+      const stores = keys.map(({ store }) => ({
+        namespace: store,
+        keyPrefix: requireKeyPrefix(this.#options.stores, store),
+      }))
+      const storeAt = (at: number) => stores[at] ?? assert.fail('A read has a store at each position')
+      const result = await this.#read(
+        keys.map(({ key }) => key),
+        storeAt,
+        budget,
+      )
+      const droppedStore = stores.find((store) => this.#isDropped(store))
+      if (droppedStore !== undefined) throw noSuchStoreError(droppedStore.namespace)
+      return result
+    })
+  }
+
+  #isDropped({ namespace, keyPrefix }: ResolvedStore): boolean {
+    return this.#options.stores.byNamespace(namespace)?.number !== keyPrefix.store
+  }
+
+  async #read(
+    keys: KeyList,
+    storeAt: MultiKeyRead['storeAt'],
+    budget: ValueBudget,
+  ): Promise<ItemsAtRevision> {
+    const { overlay, clock, revision } = this.#options
+    const { maxBytes: valueBytesLeft = Number.POSITIVE_INFINITY, valueCount = keys.length } = budget
+    const items = new Array<ItemOrMetadata | undefined>(keys.length).fill(undefined)
+    const read: MultiKeyRead = {
+      storeAt,
+      keys,
+      valueCount,
+      items,
+      rowNames: [],
+      trackedRowNames: undefined,
+      valueBytesLeft,
+    }
+    const timeSlice = new TimeSlice(clock)
+    const allPositions = items.map((_, at) => at)
+    for (let unreadPositions = allPositions, pass = 0; unreadPositions.length > 0; pass++) {
+      const mayYield = pass < maxPassesThatMayYield
+      const nextIndex = this.#readUntilYield(read, unreadPositions, 0, mayYield ? timeSlice : undefined)
+      if (nextIndex === unreadPositions.length) break
+      read.trackedRowNames ??= new Set(read.rowNames)
+      const stopTracking = overlay.trackChanges(read.trackedRowNames)
+      try {
+        await this.#readRemainingKeys(read, unreadPositions, nextIndex, timeSlice)
+      } finally {
+        const hasChanged = stopTracking()
+        unreadPositions =
+          hasChanged === undefined ? [] : allPositions.filter((at) => hasChanged(read.rowNames[at] ?? ''))
+      }
+    }
+    const visibility = this.#visibility()
+    return {
+      items: items.map((item, at) => visibleItem(item, read.rowNames[at] ?? '', visibility)),
+      revision: revision(),
+    }
   }
 
   #visibility(): RecordVisibility {
@@ -141,13 +179,13 @@ export class KeyReads {
     from: number,
     timeSlice: TimeSlice | undefined,
   ): number {
-    const { keyPrefix } = read
     let nextIndex = from
     for (let at = positions[nextIndex]; at !== undefined; at = positions[++nextIndex]) {
       if (nextIndex > from && timeSlice?.isOver === true) break
       const row = this.#beginReadingKey(read, at)
       const overlayRow = this.#options.overlay.get(row.name)
       if (overlayRow === undefined && timeSlice !== undefined && this.#slowReads.prefersThreadPool) break
+      const { keyPrefix } = read.storeAt(at)
       const item =
         overlayRow === undefined
           ? this.#readSyncWithinLimit(keyPrefix, row, at < read.valueCount ? read.valueBytesLeft : 0)
@@ -174,12 +212,12 @@ export class KeyReads {
       const group = positions
         .slice(nextIndex, nextIndex + keysPerThreadPoolRead)
         .filter((at) => at < read.valueCount === needsValue)
-      const rows = group.map((at) => this.#beginReadingKey(read, at))
+      const rows = group.map((at) => ({ ...this.#beginReadingKey(read, at), ...read.storeAt(at) }))
       const limits = {
         maxBytes: needsValue ? read.valueBytesLeft : 0,
         expiryCutoff: this.#options.expiryCutoff(),
       }
-      const items = await this.#readInThreadPool(read.keyPrefix, rows, limits)
+      const items = await this.#readInThreadPool(rows, limits)
       for (const [n, at] of group.entries()) this.#setResult(read, at, items[n])
       nextIndex += group.length
     }
@@ -191,7 +229,8 @@ export class KeyReads {
    */
   #beginReadingKey(read: MultiKeyRead, at: number): RowLocation {
     const key = read.keys.at(at) ?? assert.fail('A read has a key at each position')
-    const row = rowLocation(read.keyPrefix.store, storedKeyOf(read.namespace, key))
+    const { keyPrefix, namespace } = read.storeAt(at)
+    const row = rowLocation(keyPrefix.store, storedKeyOf(namespace, key))
     read.rowNames[at] = row.name
     read.trackedRowNames?.add(row.name)
     read.valueBytesLeft += read.items[at]?.value?.length ?? 0
@@ -230,15 +269,14 @@ export class KeyReads {
    * that have expired by the cutoff.
    */
   #readInThreadPool(
-    keyPrefix: KeyPrefix,
-    rows: readonly RowLocation[],
+    rows: readonly (RowLocation & ResolvedStore)[],
     { maxBytes, expiryCutoff }: { readonly maxBytes: number; readonly expiryCutoff: number },
   ): Promise<(ItemOrMetadata | undefined)[]> {
     const { database, overlay } = this.#options
     const overlayRows = rows.map(({ name }) => overlay.get(name))
     let bytesLeft = maxBytes
     const readItem = async (
-      key: Uint8Array,
+      { key, keyPrefix }: RowLocation & ResolvedStore,
       row: Uint8Array | undefined,
     ): Promise<ItemOrMetadata | undefined> => {
       if (row === undefined || !isPointer(row)) return row && itemOf(keyPrefix, key, row)
@@ -264,7 +302,7 @@ export class KeyReads {
           overlayRows[n] === undefined ? (database.stored ?? database).get(key) : overlayRows[n].value,
         ),
       )
-      return Promise.all(rows.map(({ key }, n) => readItem(key, storedRows[n])))
+      return Promise.all(rows.map((location, n) => readItem(location, storedRows[n])))
     })
   }
 
@@ -286,6 +324,17 @@ export class KeyReads {
 export function keyPrefixOf(stores: StoreTable, namespace: Namespace): KeyPrefix | undefined {
   const store = stores.byNamespace(namespace)
   return store && { store: store.number, prefix: typeof namespace === 'string' ? noPrefix : namespace.prefix }
+}
+
+/** Like `keyPrefixOf`, but throws `no-such-store`. */
+export function requireKeyPrefix(stores: StoreTable, namespace: Namespace): KeyPrefix {
+  const keyPrefix = keyPrefixOf(stores, namespace)
+  if (keyPrefix === undefined) throw noSuchStoreError(namespace)
+  return keyPrefix
+}
+
+export function noSuchStoreError(namespace: Namespace): TrivetError {
+  return new TrivetError('no-such-store', `There is no store ${storeNameOf(namespace)}.`)
 }
 
 const noPrefix = new Uint8Array()

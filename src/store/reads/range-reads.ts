@@ -12,8 +12,7 @@ import { copyOverlayRowsInRanges } from '../engine/pages.ts'
 import type { DueRecord, ExpiredItems } from '../model/commands.ts'
 import { expiryCutoff, type NextExpiryTracker } from '../model/expiry.ts'
 import type { ItemTypeForQuery } from '../model/items.ts'
-import type { Namespace } from '../model/namespaces.ts'
-import { type KeyPrefix, storeNameOf } from '../model/namespaces.ts'
+import type { KeyPrefix } from '../model/namespaces.ts'
 import type { ConsistentRead, KeyRange, ListPage, ListQuery, PageSize } from '../model/reads.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
@@ -21,7 +20,7 @@ import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
 import { readMeta } from '../snapshots/verify.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import { readTombstones } from '../tables/tombstones.ts'
-import { type KeyReadsOptions, keyPrefixOf } from './key-reads.ts'
+import { type KeyReadsOptions, keyPrefixOf, noSuchStoreError, requireKeyPrefix } from './key-reads.ts'
 import { type Page, rowRange } from './list.ts'
 import { PinnedMemory } from './pinned-memory.ts'
 import { RangeView, type RecordVisibility } from './range-view.ts'
@@ -146,8 +145,7 @@ export class RangeReads {
   async #start(queries: readonly ListQuery[], signal: AbortSignal | undefined): Promise<StartedRead> {
     const { database, stores, flush, runGuardedRead } = this.#options
     const ranges = queries.map((query) => {
-      const keyPrefix = keyPrefixOf(stores, query.store)
-      if (keyPrefix === undefined) throw noSuchStoreError(query.store)
+      const keyPrefix = requireKeyPrefix(stores, query.store)
       return { keyPrefix, query, bounds: rowRange(keyPrefix, query) }
     })
     for (let isFlushed = false; ; isFlushed = true) {
@@ -296,8 +294,4 @@ function tooSlowError(): TrivetError {
     'overloaded',
     'This node has ended the listing, because slow listings held too much memory: read it faster, or in pages',
   )
-}
-
-function noSuchStoreError(namespace: Namespace): TrivetError {
-  return new TrivetError('no-such-store', `There is no store ${storeNameOf(namespace)}.`)
 }

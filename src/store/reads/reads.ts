@@ -9,7 +9,10 @@ import { HistoryReads } from './history-reads.ts'
 import { KeyReads } from './key-reads.ts'
 import type { RangeReads } from './range-reads.ts'
 
-export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'readHistory'> & {
+export type Reads = Pick<
+  LocalState,
+  'get' | 'getAll' | 'getAcrossStores' | 'list' | 'openRead' | 'readHistory'
+> & {
   /** The number of reads of ranges that pin an earlier state. */
   longReadCount(): number
   readonly historyEvents: HistoryReads['readWatcherEvents']
@@ -43,6 +46,7 @@ export function readsOf(options: ReadsOptions): Reads {
     // The cast is safe, because without a limit on bytes every item has its value.
     get: async (store, key) => (await keyReads.getAll(store, [key], {}))[0] as Item | undefined,
     getAll: (store, keys, budget = {}) => keyReads.getAll(store, keys, budget),
+    getAcrossStores: (keys, budget) => keyReads.getAcrossStores(keys, budget),
     async list(query, options) {
       checkUsable()
       return rangeReads.list(query, options)

@@ -2,11 +2,11 @@
 // any operation fails.
 
 import assert from 'node:assert/strict'
-import { sameBytes } from '../../../runtime/bytes.ts'
 import type { Command, Operation, TransactionCondition } from '../../model/commands.ts'
 import { permits, permitsOperation } from '../../model/grants.ts'
 import {
   type CurrentRecord,
+  isMet,
   type KeyOperation,
   type NewRecord,
   operations,
@@ -86,19 +86,6 @@ export function areConditionsMet(
     const location = locationsByPart?.get(condition)
     return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
   })
-}
-
-function isMet(condition: TransactionCondition, currentRecord: CurrentRecord | undefined): boolean {
-  switch (condition.type) {
-    case 'revision':
-      return (currentRecord?.revision ?? 0) === condition.revision
-    case 'exists':
-      return (currentRecord !== undefined) === condition.exists
-    case 'value':
-      return currentRecord?.size === condition.value.length && sameBytes(currentRecord.value, condition.value)
-    default:
-      throw new assert.AssertionError({ message: `Unknown condition ${condition satisfies never}` })
-  }
 }
 
 /**
