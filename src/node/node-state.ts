@@ -218,13 +218,17 @@ export class NodeState implements LocalState {
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
     try {
-      await this.expireOverdueKeys()
-      const read = await this.#requireMachine().reads.openRead(ranges, size)
-      return {
-        revision: read.revision,
-        pages: (options) => withReaderErrors(read.pages(options)),
-        close: () => read.close(),
+      const { leaderTime } = this.#leaderClock
+      const open = () => this.#requireMachine().reads.openRead(ranges, size)
+      if (await this.#hasOverdueKeys(leaderTime)) {
+        // Expiring them takes a log entry. A short read needs none, unless it has found such a key itself.
+        const attempt = await open()
+        if (attempt.allItems?.every((item) => !isExpired(item, leaderTime))) return attempt
+        await attempt.close()
+        await this.#leaderClock.advanceLogTimeTo(leaderTime)
       }
+      const read = await open()
+      return { ...read, pages: (options) => withReaderErrors(read.pages(options)) }
     } catch (error) {
       throw toClientError(error)
     }
@@ -254,11 +258,16 @@ export class NodeState implements LocalState {
    */
   async expireOverdueKeys(): Promise<void> {
     const { leaderTime } = this.#leaderClock
+    if (await this.#hasOverdueKeys(leaderTime)) await this.#leaderClock.advanceLogTimeTo(leaderTime)
+  }
+
+  /** Ends the overdue leases, and tells whether any other key may have expired, but not yet in the log. */
+  async #hasOverdueKeys(leaderTime: number): Promise<boolean> {
     if (this.#hasExpiredLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
     const machine = this.#requireMachine()
-    if (machine.time >= leaderTime) return
+    if (machine.time >= leaderTime) return false
     const { records } = await machine.garbage.findExpiredItems(leaderTime, 1)
-    if (records.length > 0) await this.#leaderClock.advanceLogTimeTo(leaderTime)
+    return records.length > 0
   }
 
   async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {

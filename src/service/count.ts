@@ -47,6 +47,10 @@ export class KeyCounter {
     return this.#scan.revision
   }
 
+  get isShort(): boolean {
+    return this.#scan.isShort
+  }
+
   /** The number of keys that have been counted so far. */
   get countedKeys(): number {
     return this.#keyCount

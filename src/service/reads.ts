@@ -49,6 +49,8 @@ type ScanOptions = {
  */
 export type Scan = {
   readonly revision: number
+  /** Whether the scan is known to have at most one page. It then pins nothing. */
+  readonly isShort: boolean
   /** Returns the next page, or undefined at the end. Rejects when the token may no longer read the range. */
   next(): Promise<ItemOrMetadata[] | undefined>
   close(): Promise<void>
@@ -234,6 +236,7 @@ export class Reads extends ServicePart {
     let confirmedAt = this.clock.monotonic()
     return {
       revision: consistentRead.revision,
+      isShort: consistentRead.allItems !== undefined,
       next: async () => {
         const now = this.clock.monotonic()
         if (permit.mode === 'read' && now - confirmedAt >= reauthorizeIntervalMs) {

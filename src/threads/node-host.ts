@@ -306,6 +306,10 @@ export class NodeHost {
         state.readHistory(query, { signal: this.#newAbortSignal(id) }),
       openRead: async ({ ranges, size }: { ranges: readonly KeyRange[]; size: PageSize }) => {
         const openedRead = await state.openRead(ranges, size)
+        if (openedRead.allItems !== undefined) {
+          await openedRead.close()
+          return { items: openedRead.allItems, revision: openedRead.revision }
+        }
         const pages = openedRead.pages()
         // Close the read only after `pages.return()`, which waits for a page that is still being read.
         const endStream = () => pages.return().finally(() => openedRead.close())

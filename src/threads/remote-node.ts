@@ -30,17 +30,18 @@ import type { Command } from '../store/model/commands.ts'
 import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from '../store/model/items.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
-import type {
-  ConsistentRead,
-  HistoryQuery,
-  HistoryResults,
-  ItemsAtRevision,
-  KeyOfStore,
-  KeyRange,
-  ListPage,
-  ListQuery,
-  PageSize,
-  StateReader,
+import {
+  type ConsistentRead,
+  type HistoryQuery,
+  type HistoryResults,
+  type ItemsAtRevision,
+  type KeyOfStore,
+  type KeyRange,
+  type ListPage,
+  type ListQuery,
+  type PageSize,
+  type StateReader,
+  shortRead,
 } from '../store/model/reads.ts'
 import type { WriteSetCommand } from '../store/model/scripts.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
@@ -152,7 +153,8 @@ class RemoteState implements StateReader {
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
     const nodeThread = this.#nodeThread
-    const { stream: streamId, revision } = await nodeThread.call('openRead', { ranges, size })
+    const { stream: streamId, items, revision } = await nodeThread.call('openRead', { ranges, size })
+    if (streamId === undefined) return shortRead(items as ItemTypeForQuery<Size>[], revision)
     return {
       revision,
       pages: ({ signal } = {}) => streamParts<ItemTypeForQuery<Size>[]>(nodeThread, streamId, { signal }),

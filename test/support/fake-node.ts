@@ -75,6 +75,7 @@ class WatchedState extends NodeState {
     reads.open += 1
     return {
       revision: read.revision,
+      allItems: read.allItems,
       async *pages(options) {
         for await (const page of read.pages(options)) {
           reads.pages += 1

@@ -14,7 +14,7 @@ import { type CountQuery, KeyCounter } from '../../service/count.ts'
 import { isPrefixItem } from '../../service/limits.ts'
 import type { Logger } from '../../service/listening.ts'
 import type { Permit } from '../../service/permit.ts'
-import { scanPageLimits } from '../../service/reads.ts'
+import { type Scan, scanPageLimits } from '../../service/reads.ts'
 import type { Service } from '../../service/service.ts'
 import { type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import type { ListQuery } from '../../store/model/reads.ts'
@@ -73,15 +73,14 @@ export class KeyStreams {
    */
   async streamListing(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
     const { budget } = this.#deps.service
-    const streamSlot = this.#takeStreamSlot(permit, reply)
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxValueBytes = listing.values ? permit.maxValueBytes : 0
     const pageAndValueBytes = pageMemoryBytes + maxValueBytes
     await reservation.resize(pageAndValueBytes, permit)
     const reservePage = () =>
       reservation.resize(pageAndValueBytes, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const chunkSource = await streamSlot.keepReservedDuring(
-      reservation.keepReservedDuring(this.#openScan(permit, reply, listing, reservePage)),
+    const chunkSource = await reservation.keepReservedDuring(
+      this.#openScan(permit, reply, listing, reservePage),
     )
     await sendChunks(reply.type(ndjsonType), { ...chunkSource, reservation })
   }
@@ -92,16 +91,18 @@ export class KeyStreams {
    */
   async countKeys(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<KeyCount | undefined> {
     const { budget, reads, limits } = this.#deps.service
-    const streamSlot = this.#takeStreamSlot(permit, reply)
     // This reservation is not passed to `sendChunks`, which would shrink it to the size of each progress
     // line. The counter keeps its partial counts in memory until the end, so the whole reservation must stay.
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)
-    const counter = await streamSlot.keepReservedDuring(KeyCounter.open(reads, permit, query))
+    const counter = await reservation.keepReservedDuring(KeyCounter.open(reads, permit, query))
+    const streamSlot = await this.#takeSlotUnlessShort(permit, reply, counter)
     reply.request.direct.revision = counter.revision
-    if (!acceptsNdjson(reply.request))
-      return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.countToEnd()))
+    if (!acceptsNdjson(reply.request)) {
+      const count = reservation.keepReservedDuring(counter.countToEnd())
+      return streamSlot?.keepReservedDuring(count) ?? count
+    }
     let finalLine: KeyCount | StreamEnd | undefined
     const nextLine = async (): Promise<Buffer> => {
       try {
@@ -118,6 +119,20 @@ export class KeyStreams {
       finalLine === undefined ? reservation.keepReservedDuring(nextLine()) : undefined
     await sendChunks(reply.type(ndjsonType), { next, close: () => counter.close() })
     return undefined
+  }
+
+  /** Only a long scan pins an earlier state, so only that needs a slot. Closes the scan if it gets none. */
+  async #takeSlotUnlessShort(
+    permit: Permit,
+    reply: FastifyReply,
+    scan: Pick<Scan, 'isShort' | 'close'>,
+  ): Promise<Reservation | undefined> {
+    try {
+      return scan.isShort ? undefined : this.#takeStreamSlot(permit, reply)
+    } catch (error) {
+      await scan.close()
+      throw error
+    }
   }
 
   #takeStreamSlot(permit: Permit, reply: FastifyReply): Reservation {
@@ -152,6 +167,7 @@ export class KeyStreams {
       values: includesValues,
       reauthorizeIntervalMs: this.#timeLimits.grantCheckIntervalMs,
     })
+    const streamSlot = await this.#takeSlotUnlessShort(permit, reply, scan)
     const { revision, close } = scan
     request.direct.revision = revision
     let keyCount = 0
@@ -160,10 +176,10 @@ export class KeyStreams {
       await reservePage()
       this.#throwIfDrainTimeIsOver()
       const page = await scan.next()
-      isDone = page === undefined
-      if (page === undefined) return encodeLine({ end: true, revision, count: keyCount })
-      keyCount += page.length
-      return encodeKeyLines(page, { ...range, values: includesValues })
+      isDone = page === undefined || scan.isShort
+      keyCount += page?.length ?? 0
+      const lines = keyLinesOf(page ?? [], { ...range, values: includesValues })
+      return Buffer.from(isDone ? lines + encodeLine({ end: true, revision, count: keyCount }) : lines)
     }
     const errorLineOf = (thrown: unknown): Buffer => {
       if (thrown instanceof ClientGone) throw thrown
@@ -171,7 +187,7 @@ export class KeyStreams {
       return encodeLine({ error: problemOf(this.#toClientError(thrown, request)) })
     }
     try {
-      const unsentFirstChunk = [await nextLines()]
+      const unsentFirstChunk = [await (streamSlot?.keepReservedDuring(nextLines()) ?? nextLines())]
       return {
         next: async () => unsentFirstChunk.pop() ?? (isDone ? undefined : nextLines().catch(errorLineOf)),
         close,
@@ -205,10 +221,10 @@ export function acceptsNdjson({ headers: { accept = '' } }: Pick<FastifyRequest,
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function encodeKeyLines(items: readonly ItemOrMetadata[], listing: StreamedListing): Buffer {
+function keyLinesOf(items: readonly ItemOrMetadata[], listing: StreamedListing): string {
   const entryOf = (item: ItemOrMetadata) =>
     isPrefixItem(item, listing) ? { prefix: keyText(item) } : toListedKey(item, listing.values)
-  return Buffer.from(items.map((item) => `${JSON.stringify(entryOf(item))}\n`).join(''))
+  return items.map((item) => `${JSON.stringify(entryOf(item))}\n`).join('')
 }
 
 function encodeLine(line: StreamEnd | KeyCount | { readonly counted: number }): Buffer {

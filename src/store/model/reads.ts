@@ -68,12 +68,23 @@ export type PageSize = Pick<ListQuery, 'limit' | 'maxBytes'>
  */
 export type ConsistentRead<Listed = Item> = {
   readonly revision: number
+  /** All items, if the first page had them. Such a short read pins nothing. `pages` yields this same list. */
+  readonly allItems?: Listed[] | undefined
   /**
    * Yields the items in pages, one range after the other. The next page is read when the caller asks for it,
    * and the caller may modify a page. Call this only once.
    */
   pages(options?: { signal?: AbortSignal | undefined }): AsyncGenerator<Listed[], void>
   close(): Promise<void>
+}
+
+/** Returns a read whose items are all in memory. */
+export function shortRead<Listed>(allItems: Listed[], revision: number): ConsistentRead<Listed> {
+  return { revision, allItems, pages: () => singlePage(allItems), close: async () => {} }
+}
+
+async function* singlePage<Listed>(items: Listed[]): AsyncGenerator<Listed[], void> {
+  if (items.length > 0) yield items
 }
 
 /**

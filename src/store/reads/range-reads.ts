@@ -13,7 +13,14 @@ import type { DueRecord, ExpiredItems } from '../model/commands.ts'
 import { expiryCutoff, type NextExpiryTracker } from '../model/expiry.ts'
 import type { ItemTypeForQuery } from '../model/items.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
-import type { ConsistentRead, KeyRange, ListPage, ListQuery, PageSize } from '../model/reads.ts'
+import {
+  type ConsistentRead,
+  type KeyRange,
+  type ListPage,
+  type ListQuery,
+  type PageSize,
+  shortRead,
+} from '../model/reads.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
@@ -92,7 +99,11 @@ export class RangeReads {
       ranges.map((range) => ({ ...range, ...size })),
       undefined,
     )
-    await (page?.more === false ? view.close() : this.#keepOpen(view))
+    if (page?.more === false) {
+      await view.close()
+      return shortRead(page.items as ItemTypeForQuery<Size>[], view.revision)
+    }
+    await this.#keepOpen(view)
     return {
       revision: view.revision,
       pages: ({ signal } = {}) =>

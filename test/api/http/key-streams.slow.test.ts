@@ -132,20 +132,23 @@ test('a streamed listing that fails midway reports the error in its last line, a
   )
 })
 
-test('a streamed listing gets 429 while too many are open', async () => {
+test('a long listing gets 429 while too many are open, and a short listing or count needs no slot', async () => {
   const fixture = await startApiFixture({
     budget: new Budget({ limits: { keyStreams: { capacity: 1, share: 1 } } }),
   })
   await fill(fixture)
   const client = await stalledReader(fixture)
   const headers = { accept: 'application/x-ndjson' }
-  expect(await fixture.as('GET', '/v1/stores/carts/keys', { headers })).toMatchObject({
+  for (const route of ['keys', 'count'])
+    expect((await fixture.as('GET', `/v1/stores/carts/${route}`, { headers })).status).toBe(200)
+  const longListing = '/v1/stores/carts/keys?values=true&prefix=key-2'
+  expect(await fixture.as('GET', longListing, { headers })).toMatchObject({
     status: 429,
     json: { code: 'overloaded', field: 'open streams of keys', limit: 1 },
   })
   client.socket.destroy()
   await eventually(() => expect(fixture.node.state.reads.open).toBe(0), fastPolling)
-  expect((await fixture.as('GET', '/v1/stores/carts/keys', { headers })).status).toBe(200)
+  expect((await fixture.as('GET', longListing, { headers })).status).toBe(200)
 })
 
 test("once a batch's response would exceed 128 MiB, each further get in the batch is answered with 413", {
