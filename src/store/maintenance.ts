@@ -1,4 +1,5 @@
-// Reclaims disk space while there are no writes (`safety.md`, rule 27).
+// Reclaims disk space even without writes (`safety.md`, rule 27), and compacts the deleted rows that slow
+// listings down.
 //
 // Normally each LevelDB batch drops old events from the watch log, starts the garbage collection of value
 // files, and lets LevelDB compact. But a node with a full disk refuses writes, so no batch would ever free
@@ -12,7 +13,7 @@ import type { StateWriter } from './engine/writer.ts'
 import type { KeySpan } from './leveldb/compaction-steps.ts'
 import type { Purge } from './model/change.ts'
 import { changeIndexKey, historyTables, successorOf } from './rows/history-keys.ts'
-import { recordKey, watchLogTables } from './rows/rows.ts'
+import { metaKey, recordKey, watchLogTables } from './rows/rows.ts'
 import type { WatchLog } from './watch-log/watch-log.ts'
 
 /**
@@ -38,10 +39,22 @@ type MaintenanceOptions = {
   readonly onError: (error: unknown) => void
 }
 
+/** Whether disk space is low, and whether a round also compacts rows that only take space. */
+type Urgency = { readonly isLow: boolean; readonly reclaimsSpace: boolean }
+
 const MiB = 1024 * 1024
 
-/** A node counts as quiet if it applied fewer than `revisions` revisions in a period of `ms` milliseconds. */
-const quietNodeThreshold = { revisions: 1000, ms: 10_000 } as const
+/**
+ * The node looks for dead rows every `minMs` milliseconds. After a compaction it pauses `factor` times as long
+ * as that took, up to `maxMs`, so that writes keep most of the disk and the processor.
+ */
+const roundInterval = { minMs: 10_000, factor: 20, maxMs: 120_000 } as const
+
+/**
+ * From this many revisions a second on, LevelDB compacts and value files fill up so often that space returns
+ * without help. A round then compacts only the rows that listings step over.
+ */
+const heavyLoadRevisionsPerSecond = 2000
 
 /**
  * For this many milliseconds after a low-space alarm, the watch log keeps few events. The watch log stores
@@ -71,6 +84,7 @@ const minDeletedBytesToCompact = MiB
 const minDeletedFractionToCompact = { normally: 1 / 4, whenSpaceIsLow: 1 / 256 } as const
 
 const wholeKeySpan: KeySpan = { first: Buffer.of(0), last: Buffer.of(255) }
+const metaSpan: KeySpan = { first: metaKey, last: metaKey }
 const watchLogSpan: KeySpan = {
   first: Buffer.from(watchLogTables.events),
   last: Buffer.from(watchLogTables.blocks),
@@ -84,8 +98,9 @@ export class StateMaintenance {
    * passed since.
    */
   #logTime: { readonly value: number; readonly monotonicMs: number }
-  /** The revision and monotonic time at the start of the current period for detecting a quiet node. */
-  #quietPeriodStart: { readonly revision: number; readonly monotonicMs: number }
+  /** The revision and monotonic time at the start of the last round. */
+  #lastRound: { readonly revision: number; readonly monotonicMs: number }
+  #roundIntervalMs: number = roundInterval.minMs
   #lastLowSpaceAlarmAt = Number.NEGATIVE_INFINITY
   #hasSpaceToCompact = true
   #hasCompactedWholeDatabase = false
@@ -99,7 +114,7 @@ export class StateMaintenance {
     const { appliedState, clock } = options
     this.#options = options
     this.#logTime = { value: appliedState.logTime, monotonicMs: clock.monotonic() }
-    this.#quietPeriodStart = { revision: appliedState.revision, monotonicMs: clock.monotonic() }
+    this.#lastRound = { revision: appliedState.revision, monotonicMs: clock.monotonic() }
   }
 
   /** Starts whichever maintenance work is due. Call it about every second. */
@@ -117,17 +132,22 @@ export class StateMaintenance {
       writer.resume()
     }
     this.#hasSpaceToCompact = freeBytes >= minFreeBytesToCompact
-    const isQuiet = this.#hasJustEndedQuietPeriod(now)
+    const round = this.#beginRoundIfDue(now)
+    const reclaimsSpace = isLow || round?.isLoadHeavy === false
     this.#options.database
-      .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasSpaceToCompact })
+      .sweepFiles?.({ includesLast: reclaimsSpace, isEager: isLow && this.#hasSpaceToCompact })
       .catch(onError)
     this.#startClearingWatchLog()
-    const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0 && this.#hasSpaceToCompact
+    const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0
     const hasObsoleteFiles = this.#options.database.tables?.hasObsoleteFiles() === true
-    if (!isQuiet && !isLow && !mustErasePurgedValues && !hasObsoleteFiles) return
-    this.#runningCompaction ??= (
-      mustErasePurgedValues ? this.#compactPurgedRanges() : this.#compactTables(isLow)
-    )
+    const isDue = isLow || round !== undefined
+    if (!this.#hasSpaceToCompact || !(isDue || mustErasePurgedValues || hasObsoleteFiles)) return
+    const compact = async () => {
+      if (mustErasePurgedValues) await this.#compactPurgedRanges()
+      else if (isDue) await this.#compactTables({ isLow, reclaimsSpace })
+      else await this.#options.database.tables?.flushMemtable()
+    }
+    this.#runningCompaction ??= compact()
       .catch(onError)
       .finally(() => {
         this.#runningCompaction = undefined
@@ -183,9 +203,7 @@ export class StateMaintenance {
     // only when newer data is merged into it. So one more batch is written, and a second compaction merges
     // it.
     await compactSpan(watchLogSpan)
-    writer.suspend()
-    writer.resume()
-    await writer.flush()
+    await this.#writeBatch()
     for (const span of [watchLogSpan, ...spans]) await compactSpan(span)
   }
 
@@ -217,40 +235,55 @@ export class StateMaintenance {
     }
   }
 
-  #hasJustEndedQuietPeriod(now: number): boolean {
-    const quietPeriodStart = this.#quietPeriodStart
-    if (now - quietPeriodStart.monotonicMs < quietNodeThreshold.ms) return false
-    this.#quietPeriodStart = { revision: this.#options.appliedState.revision, monotonicMs: now }
-    return this.#quietPeriodStart.revision - quietPeriodStart.revision < quietNodeThreshold.revisions
+  #beginRoundIfDue(now: number): { readonly isLoadHeavy: boolean } | undefined {
+    const { revision, monotonicMs } = this.#lastRound
+    if (now - monotonicMs < this.#roundIntervalMs || this.#runningCompaction !== undefined) return undefined
+    this.#lastRound = { revision: this.#options.appliedState.revision, monotonicMs: now }
+    const revisionsPerSecond = (1000 * (this.#lastRound.revision - revision)) / (now - monotonicMs)
+    return { isLoadHeavy: revisionsPerSecond >= heavyLoadRevisionsPerSecond }
   }
 
-  async #compactTables(isLow: boolean): Promise<void> {
-    const { database, watchLog, appliedState } = this.#options
+  async #compactTables(urgency: Urgency): Promise<void> {
+    const { database, writer, clock, isStopped } = this.#options
     const { tables } = database
-    if (tables === undefined || !this.#hasSpaceToCompact) return
-    if (tables.hasObsoleteFiles()) await tables.flushMemtable()
-    for (const deadRows of [appliedState.changes.deadRows, appliedState.histories.deadRows]) {
-      if (deadRows.bytes < minDeletedBytesToCompact) continue
-      const requiredDeadFraction = isLow
-        ? minDeletedFractionToCompact.whenSpaceIsLow
-        : minDeletedFractionToCompact.normally
-      const isWorthCompacting = deadRows.bytes >= requiredDeadFraction * (await tables.bytesIn(deadRows.span))
-      if (isWorthCompacting) await this.#compact(tables, deadRows.takeSpan())
-    }
-    for (const span of watchLog.takeEmptiedRanges()) await this.#compact(tables, span)
-    if (!isLow || this.#hasCompactedWholeDatabase) return
+    if (tables === undefined) return
+    const spans = await this.#takeSpansToCompact(tables, urgency)
+    const startedAt = clock.monotonic()
+    if (isStopped()) return
+    if (spans.length > 0) {
+      // The deletes may still be in the overlay or the memtable. The memtable's table can land in the deepest
+      // level, which LevelDB rewrites only to merge newer rows in. Every batch has the metadata row, so
+      // compacting that row after one more batch rewrites the table.
+      await writer.flush()
+      await tables.flushMemtable()
+      await this.#writeBatch()
+      for (const span of [metaSpan, ...spans])
+        await tables.compact(span, () => this.#hasSpaceToCompact && !isStopped())
+    } else if (tables.hasObsoleteFiles()) await tables.flushMemtable()
+    const { minMs, factor, maxMs } = roundInterval
+    this.#roundIntervalMs = Math.max(minMs, Math.min(maxMs, factor * (clock.monotonic() - startedAt)))
+  }
+
+  async #takeSpansToCompact({ bytesIn }: LevelTables, { isLow, reclaimsSpace }: Urgency): Promise<KeySpan[]> {
+    const { watchLog, appliedState } = this.#options
+    const fraction = minDeletedFractionToCompact[isLow ? 'whenSpaceIsLow' : 'normally']
+    const spans = await appliedState.changes.deadRows.takeDenseSpans(bytesIn, fraction)
+    if (!reclaimsSpace) return spans
+    spans.push(...(await appliedState.histories.deadRows.takeDenseSpans(bytesIn, fraction)))
+    const otherSpans = [...watchLog.takeEmptiedRanges()]
     // The tracked dead rows include neither overwritten rows nor rows that were deleted before this process
     // started. To reclaim these too, the whole database is compacted once per process.
-    this.#hasCompactedWholeDatabase = true
-    await this.#compact(tables, wholeKeySpan)
+    if (isLow && !this.#hasCompactedWholeDatabase) otherSpans.push(wholeKeySpan)
+    this.#hasCompactedWholeDatabase ||= isLow
+    for (const span of otherSpans) if ((await bytesIn(span)) >= minDeletedBytesToCompact) spans.push(span)
+    return spans
   }
 
-  async #compact(tables: LevelTables, span: KeySpan): Promise<void> {
-    const { writer, isStopped } = this.#options
-    if (isStopped()) return
-    // The flush comes first, because the deletes may still be in the overlay.
-    await writer.flush()
-    if ((await tables.bytesIn(span)) < minDeletedBytesToCompact) return
-    await tables.compact(span, () => this.#hasSpaceToCompact && !isStopped())
+  /** Writes a batch, even if nothing has changed. */
+  #writeBatch(): Promise<void> {
+    const { writer } = this.#options
+    writer.suspend()
+    writer.resume()
+    return writer.flush()
   }
 }

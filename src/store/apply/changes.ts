@@ -43,6 +43,9 @@ export type DeletedRange = FetchedRange & { readonly store: OpenStore; readonly 
  */
 const largeValueBytes = 1024
 
+/** An overwrite counts as a dead row only if the value shrinks by this many bytes. */
+const minShrinkBytes = 256
+
 /** The number of mutations that `prepareChanges` handles before it yields. */
 const mutationsPerPrepareStep = 128
 
@@ -415,7 +418,7 @@ export class RecordChanges {
     const bytes = recordSize(before.contentType, before.size)
     const freedBytes =
       row === undefined ? key.length + bytes : row instanceof Uint8Array ? bytes - row.length : 0
-    if (freedBytes > 0) this.deadRows.add(name, freedBytes)
+    if (row === undefined || freedBytes >= minShrinkBytes) this.deadRows.add(name, freedBytes)
     return (
       rowForHistory &&
       previousHash &&
@@ -433,7 +436,9 @@ export class RecordChanges {
     if (before?.expires === after?.expires && before?.revision === after?.revision) return
     if (before?.expires !== undefined) {
       const oldExpiryRow = encodeExpiry(key, before.expires, before.revision)
-      this.#rowWriter.remove(rowName(oldExpiryRow.key), hashRow(oldExpiryRow.key, oldExpiryRow.value))
+      const name = rowName(oldExpiryRow.key)
+      this.deadRows.add(name, name.length + oldExpiryRow.value.length)
+      this.#rowWriter.remove(name, hashRow(oldExpiryRow.key, oldExpiryRow.value))
     }
     if (after?.expires === undefined) return
     this.nextExpiry.recordWrite(after.expires)
