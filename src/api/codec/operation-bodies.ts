@@ -6,6 +6,7 @@ import { Packr, Unpackr } from 'msgpackr'
 import { encodedSize } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { msgpackType } from '../../protocol/rest.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import { bodySliceBytes, yieldInQueue } from '../../runtime/yielding.ts'
 import { type JsonRules, JsonScanner, type TextRange } from './json-scan.ts'
@@ -209,7 +210,7 @@ export function encodeBody(format: BodyFormat, body: object): Buffer {
 }
 
 export function base64Of(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('base64')
+  return asBuffer(bytes).toString('base64')
 }
 
 /**

@@ -238,13 +238,14 @@ export function keyText({ key }: { readonly key: Uint8Array }): string {
 /** Formats a key for a listing, whether the listing is a page or a stream. */
 export function toListedKey(item: ItemOrMetadata, includesValues: boolean): ListedKey {
   const { revision, value, contentType, expires } = item
-  return {
+  const listedKey: { -readonly [Field in keyof ListedKey]: ListedKey[Field] } = {
     key: keyText(item),
     revision,
     size: valueSize(item),
     contentType,
-    ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
-    ...(item.leased && { leased: true }),
-    ...(includesValues && value !== undefined ? { value: base64Of(value) } : {}),
   }
+  if (expires !== undefined) listedKey.expires = new Date(expires).toISOString()
+  if (item.leased) listedKey.leased = true
+  if (includesValues && value !== undefined) listedKey.value = base64Of(value)
+  return listedKey
 }

@@ -98,6 +98,9 @@ function parseStartPosition(field: string, fieldKind: string, text: string): Wat
 }
 
 function encodeEvents(events: readonly WatchEvent[]): Buffer {
+  // The keys of a snapshot have no id. Only one client gets them, so they are not worth caching.
+  if (events.every((event) => event.type === 'set' && event.id === undefined))
+    return Buffer.from(events.map(formatEvent).join(''))
   const chunks = events.map(encodeEventCached)
   return chunks.length === 1 && chunks[0] !== undefined ? chunks[0] : Buffer.concat(chunks)
 }

@@ -158,21 +158,20 @@ function lacksReadValue({ op }: Operation, result: ResponseFields): boolean {
 
 /** Reads one key of a listing. Throws for any other line. */
 export function readListedEntry(line: ResponseFields): ListedEntry {
-  const { value } = line
-  return {
-    key: readString(line, 'key'),
-    revision: readInteger(line, 'revision'),
-    contentType: readString(line, 'contentType'),
-    ...readExpiryField(line),
-    ...(line['leased'] === true && { leased: true }),
-    ...(value === undefined ? {} : { value: fromBase64(readString(line, 'value')) }),
-  }
+  const key = readString(line, 'key')
+  const revision = readInteger(line, 'revision')
+  const contentType = readString(line, 'contentType')
+  const entry =
+    line['value'] === undefined
+      ? { key, revision, contentType }
+      : { key, revision, contentType, value: fromBase64(readString(line, 'value')) }
+  return withExpiryAndLease(entry, line)
 }
 
-/** Converts a listed key to an entry. Throws if the listing lacks the value. */
-export function listedEntryToEntry({ value, ...metadata }: ListedEntry): Entry {
-  if (value === undefined) throw new Error('The listing lacks the requested values')
-  return withValueReaders({ ...metadata, value })
+/** Turns a listed key into an entry, in place. Throws if the listing lacks the value. */
+export function listedEntryToEntry(entry: ListedEntry): Entry {
+  if (entry.value === undefined) throw new Error('The listing lacks the requested values')
+  return withValueReaders(entry as EntryWithoutReaders)
 }
 
 function readEntry(key: string, result: ResponseFields): EntryWithoutReaders | undefined {

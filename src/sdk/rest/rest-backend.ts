@@ -178,17 +178,25 @@ export class RestBackend implements Backend {
     )
   }
 
-  async *list(store: string, { limit, ...query }: ListQuery): AsyncGenerator<ListedEntry, void, undefined> {
-    if (limit !== undefined && limit <= pageLimits.keys) {
-      const response = await this.#fetchPage(store, { ...query, limit, cursor: undefined })
-      const { entries, cursor } = parseResponse(response, false, (body) => readPage(body, readListedEntry))
-      // A listing with a small limit is requested as one page. If the node has ended that page early, the
-      // client discards it and streams the whole listing. Fetching a second page would be wrong, because all
-      // keys must come from one revision.
-      if (entries.length === limit || cursor === undefined) return yield* entries
-    }
+  list(store: string, { limit, ...query }: ListQuery): AsyncIterable<ListedEntry> {
+    if (limit !== undefined && limit <= pageLimits.keys) return this.#listAsPage(store, query, limit)
     const path = `${storePath(store)}/keys${listingQueryString({ ...query, delimiter: undefined, values: query.values ? 'true' : undefined })}`
-    yield* this.#streamRows(path, query, readListedEntry)
+    return this.#streamRows(path, query, readListedEntry)
+  }
+
+  /**
+   * Requests a listing with a small limit as one page. If the node has ended that page early, the client
+   * discards it and streams the whole listing. Fetching a second page would be wrong, because all keys must
+   * come from one revision.
+   */
+  async *#listAsPage(
+    store: string,
+    query: Omit<ListQuery, 'limit'>,
+    limit: number,
+  ): AsyncGenerator<ListedEntry, void, undefined> {
+    const response = await this.#fetchPage(store, { ...query, limit, cursor: undefined })
+    const { entries, cursor } = parseResponse(response, false, (body) => readPage(body, readListedEntry))
+    yield* entries.length === limit || cursor === undefined ? entries : this.list(store, query)
   }
 
   async page(store: string, query: PageQuery): Promise<Page> {
@@ -238,21 +246,23 @@ export class RestBackend implements Backend {
     if (response.stream === undefined) throw interruptedListingError(response, 'it has no body')
     let rowCount = 0
     try {
-      for await (const text of linesOf(response.stream, {
+      for await (const lines of linesOf(response.stream, {
         idleTimeoutMs: this.#requester.callTimeoutMs,
         signal,
       })) {
-        if (text === '') continue
-        const line = requireFields(JSON.parse(text))
-        if ('error' in line) throw errorFromProblemDocument(requireFields(line['error']), response.endpoint)
-        if (line['end'] === true) {
-          const declaredRowCount = readInteger(line, 'count')
-          if (declaredRowCount !== rowCount)
-            throw interruptedListingError(response, `${rowCount} of ${declaredRowCount} keys arrived`)
-          return
+        for (const text of lines) {
+          if (text === '') continue
+          const line = requireFields(JSON.parse(text))
+          if ('error' in line) throw errorFromProblemDocument(requireFields(line['error']), response.endpoint)
+          if (line['end'] === true) {
+            const declaredRowCount = readInteger(line, 'count')
+            if (declaredRowCount !== rowCount)
+              throw interruptedListingError(response, `${rowCount} of ${declaredRowCount} keys arrived`)
+            return
+          }
+          rowCount += 1
+          yield parse(line)
         }
-        rowCount += 1
-        yield parse(line)
       }
     } catch (cause) {
       signal?.throwIfAborted()

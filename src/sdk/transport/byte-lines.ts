@@ -16,14 +16,14 @@ export type StreamReadOptions = {
 }
 
 /**
- * Yields the lines of UTF-8 text without their line ends. Drops an unfinished last line. Rejects as the
- * stream does, with the signal's reason, or with `deadline-exceeded` after a silence. Leaving the loop ends
- * the stream.
+ * Yields the lines of UTF-8 text without their line ends, in one list for each chunk, because an await for
+ * each line would cost more than its parsing. Drops an unfinished last line. Rejects as the stream does,
+ * with the signal's reason, or with `deadline-exceeded` after a silence. Leaving the loop ends the stream.
  */
 export async function* linesOf(
   stream: BodyStream,
   options: StreamReadOptions,
-): AsyncGenerator<string, void, undefined> {
+): AsyncGenerator<string[], void, undefined> {
   const reader = stream.getReader()
   const decoder = new TextDecoder()
   // The parts of a line whose end has not arrived yet. They are kept as a list, because appending to a string
@@ -35,10 +35,10 @@ export async function* linesOf(
       if (done) return
       const lineParts = decoder.decode(value, { stream: true }).split('\n')
       const unfinishedPart = lineParts.pop() ?? ''
-      for (const linePart of lineParts) {
-        const line = partialLine.length === 0 ? linePart : partialLine.join('') + linePart
+      if (lineParts.length > 0) {
+        lineParts[0] = partialLine.join('') + lineParts[0]
         partialLine = []
-        yield line.endsWith('\r') ? line.slice(0, -1) : line
+        yield lineParts.map((line) => (line.endsWith('\r') ? line.slice(0, -1) : line))
       }
       if (unfinishedPart !== '') partialLine.push(unfinishedPart)
     }
@@ -65,21 +65,24 @@ export async function* eventsOf(
   let eventName = ''
   let id: string | undefined
   let dataLines: string[] = []
-  for await (const line of linesOf(stream, options)) {
-    if (line === '') {
-      if (eventName !== '' || dataLines.length > 0)
-        yield { event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id }
-      eventName = ''
-      id = undefined
-      dataLines = []
-      continue
+  for await (const lines of linesOf(stream, options)) {
+    for (const line of lines) {
+      if (line === '') {
+        if (eventName !== '' || dataLines.length > 0)
+          yield { event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id }
+        eventName = ''
+        id = undefined
+        dataLines = []
+        continue
+      }
+      const colonIndex = line.indexOf(':')
+      const fieldName = colonIndex === -1 ? line : line.slice(0, colonIndex)
+      const fieldValue =
+        colonIndex === -1 ? '' : line.slice(colonIndex + (line[colonIndex + 1] === ' ' ? 2 : 1))
+      if (fieldName === 'event') eventName = fieldValue
+      else if (fieldName === 'data') dataLines.push(fieldValue)
+      else if (fieldName === 'id') id = fieldValue
     }
-    const colonIndex = line.indexOf(':')
-    const fieldName = colonIndex === -1 ? line : line.slice(0, colonIndex)
-    const fieldValue = colonIndex === -1 ? '' : line.slice(colonIndex + 1).replace(/^ /, '')
-    if (fieldName === 'event') eventName = fieldValue
-    else if (fieldName === 'data') dataLines.push(fieldValue)
-    else if (fieldName === 'id') id = fieldValue
   }
 }
 

@@ -14,9 +14,9 @@ import {
 import type { KeyPrefix } from '../model/namespaces.ts'
 import type { ListQuery } from '../model/reads.ts'
 import { successorOf } from '../rows/history-keys.ts'
-import { decodeRecord, rowName } from '../rows/record.ts'
+import { checkRecord, RecordView, rowName } from '../rows/record.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
+import { keyOfRecord, keySizeOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
 import { findHidingTombstone, overlappingTombstones, type Tombstone } from '../rows/tombstone.ts'
 import { isPointer, metadataInPointer } from '../values/value-pointer.ts'
 
@@ -193,20 +193,18 @@ export function itemMetadataOf(
 
 export function withoutValue(item: ItemOrMetadata): ItemMetadata {
   const { key, revision, createdRevision, expires, contentType, leased } = item
-  return {
-    key,
-    revision,
-    createdRevision,
-    expires,
-    contentType,
-    size: valueSize(item),
-    ...(leased && { leased }),
-  }
+  const metadata = { key, revision, createdRevision, expires, contentType, size: valueSize(item) }
+  return leased ? { ...metadata, leased } : metadata
 }
 
 /** Verifies and decodes a record's row into an item. The key and the value are views, not copies. */
 export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array, row: Uint8Array): Item {
-  return { ...decodeRecord(rowKey, row), key: keyOfRecord(rowKey).subarray(prefix.length) }
+  const { revision, createdRevision, expires, leased, contentType, value } = new RecordView(
+    checkRecord(rowKey, row),
+  )
+  const key = rowKey.subarray(rowKey.length - keySizeOfRecord(rowKey) + prefix.length)
+  const item = { revision, createdRevision, expires, contentType, value, key }
+  return leased ? { ...item, leased } : item
 }
 
 /** Returns the range of row keys that satisfies all bounds of the query. */

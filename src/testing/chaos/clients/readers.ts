@@ -71,17 +71,19 @@ export class ListingAndWatchClients {
     const path = `keys?prefix=${prefix}&values=${includesValues}&reverse=${reverse}`
     const response = await this.#getFromRandomNode(iteration, path, { accept: 'application/x-ndjson' })
     const items: Change[] = []
-    for await (const text of linesOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
-      const line = JSON.parse(text) as ListedKey | StreamEnd
-      if ('error' in line) throw errorOf(line.error)
-      if ('key' in line) {
-        items.push(changeOfListedKey(line, includesValues))
-        continue
+    for await (const lines of linesOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
+      for (const text of lines) {
+        const line = JSON.parse(text) as ListedKey | StreamEnd
+        if ('error' in line) throw errorOf(line.error)
+        if ('key' in line) {
+          items.push(changeOfListedKey(line, includesValues))
+          continue
+        }
+        if (line.count !== items.length) throw new Error(`${items.length} of ${line.count} keys came`)
+        if (reverse) items.reverse()
+        this.listings.push({ client, prefix, minRevision, revision: line.revision, items })
+        return
       }
-      if (line.count !== items.length) throw new Error(`${items.length} of ${line.count} keys came`)
-      if (reverse) items.reverse()
-      this.listings.push({ client, prefix, minRevision, revision: line.revision, items })
-      return
     }
     throw new Error('a complete response lacks the last line of its listing')
   }
