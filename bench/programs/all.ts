@@ -285,6 +285,88 @@ const largeValues: Program = {
     each(files(size), 4, ([key, value]) => leader.etcd.put(key).value(value).exec()),
 }
 
+const sharedPair = numberPair('work/shared', 1)
+
+/** Concurrent transactions each set a record of their own, and one key that they all share. */
+const sharedKeyAt = (role: 'leader' | 'follower'): Program => ({
+  name: `shared-key-at-${role}`,
+  sizes: { local: 192, near: 192, far: 64, counted: 32 },
+  after: (size) => [...items(size), sharedPair],
+  trivet: (clients, size) => each(items(size), 32, (pair) => clients[role].store.setMany([pair, sharedPair])),
+  etcd: (clients, size) => each(items(size), 32, (pair) => putMany(clients[role].etcd, [pair, sharedPair])),
+})
+
+/** The prefix of a key and its nine neighbours. */
+const decadeOf = (key: string): string => key.slice(0, -1)
+
+const saveAndList: Program = {
+  name: 'save-and-list',
+  sizes: { local: 60, near: 30, far: 6, counted: 4 },
+  after: items,
+  trivet: ({ leader: { store } }, size) =>
+    each(items(size), 1, async ([key, value]) => {
+      await store.set(key, value)
+      assert.equal((await Array.fromAsync(store.entries({ prefix: decadeOf(key) }))).at(-1)?.key, key)
+    }),
+  etcd: ({ leader: { etcd } }, size) =>
+    each(items(size), 1, async ([key, value]) => {
+      await etcd.put(key).value(value)
+      assert.equal(String((await etcd.getAll().prefix(decadeOf(key)).exec()).kvs.at(-1)?.key), key)
+    }),
+}
+
+const decades = (count: number): string[] => times(count, (index) => decadeOf(catalog[10 * index]?.[0] ?? ''))
+
+const smallPages: Program = {
+  name: 'small-pages',
+  sizes: { local: 320, near: 320, far: 160, counted: 32 },
+  after: () => [],
+  trivet: ({ leader }, size) =>
+    each(decades(size), 32, async (prefix) => {
+      assert.equal((await leader.store.list({ prefix, limit: 20 })).entries.length, 10)
+    }),
+  etcd: ({ leader }, size) =>
+    each(decades(size), 32, async (prefix) => {
+      assert.equal((await leader.etcd.getAll().prefix(prefix).limit(20).exec()).kvs.length, 10)
+    }),
+}
+
+const getMany: Program = {
+  name: 'get-many',
+  sizes: { local: 100, near: 50, far: 10, counted: 4 },
+  after: () => [],
+  trivet: ({ leader }, size) =>
+    each(decades(size), 1, async (prefix) => {
+      assert((await leader.store.getMany(times(10, (digit) => prefix + digit))).every(Boolean))
+    }),
+  etcd: ({ leader }, size) =>
+    each(decades(size), 1, async (prefix) => {
+      const success = times(10, (digit) => ({ request_range: { key: Buffer.from(prefix + digit) } }))
+      const { responses } = await leader.etcd.kv.txn({ success })
+      assert(responses.every((response) => response.response_range.kvs.length === 1))
+    }),
+}
+
+/** The waiting jobs follow `finishedJobs`, which were deleted when the store aged. */
+const waitingJobs = (count: number): Pair[] => pairs('work/queue/1', count)
+
+const queueHead: Program = {
+  name: 'queue-head',
+  sizes: { local: 60, near: 30, far: 6, counted: 4 },
+  before: waitingJobs,
+  after: () => [],
+  trivet: ({ leader: { store } }, size) =>
+    each(waitingJobs(size), 1, async ([key]) => {
+      assert.equal((await store.list({ prefix: 'work/queue/', limit: 1 })).entries[0]?.key, key)
+      await store.delete(key)
+    }),
+  etcd: ({ leader: { etcd } }, size) =>
+    each(waitingJobs(size), 1, async ([key]) => {
+      assert.equal(String((await etcd.getAll().prefix('work/queue/').limit(1).exec()).kvs[0]?.key), key)
+      await etcd.delete().key(key)
+    }),
+}
+
 export const programs: readonly Program[] = [
   bulkLoad,
   smallDeletes,
@@ -300,4 +382,10 @@ export const programs: readonly Program[] = [
   manyCallers,
   newClient,
   largeValues,
+  sharedKeyAt('leader'),
+  sharedKeyAt('follower'),
+  saveAndList,
+  smallPages,
+  getMany,
+  queueHead,
 ]

@@ -58,6 +58,8 @@ export type Subject = {
   write(pairs: readonly Pair[]): Promise<unknown>
   read(prefix: string): Promise<readonly Pair[]>
   remove(prefix: string): Promise<unknown>
+  /** Drops deleted keys, in a system that leaves this to its operator. */
+  compact?(): Promise<void>
   execute(program: Program, size: number): Promise<unknown>
 }
 

@@ -16,6 +16,7 @@ import {
   catalog,
   type EtcdClient,
   type Pair,
+  pairs,
   type Subject,
   type TrivetClient,
   thousands,
@@ -52,7 +53,7 @@ export type System = {
   subject(): Promise<Subject>
 }
 
-/** Starts the nodes and their clients, and writes the catalog. `stack` ends them. */
+/** Starts the nodes and their clients, writes the catalog, and ages the store. `stack` ends them. */
 export async function startSystem(
   engine: Engine,
   options: LayoutOptions,
@@ -61,7 +62,17 @@ export async function startSystem(
   const cluster = stack.use(await Cluster.start(engine, 3, options))
   const subject = await (engine.isTrivet ? trivetSubjects : etcdSubjects)(cluster, stack)
   await (await subject()).write(catalog)
+  await age(await subject())
   return { cluster, subject }
+}
+
+const finishedJobs = pairs('work/queue/0', 20_000)
+
+/** Leaves the deleted rows of a queue behind, right after the catalog in key order. */
+async function age(subject: Subject): Promise<void> {
+  await subject.write(finishedJobs)
+  await subject.remove('work/')
+  await subject.compact?.()
 }
 
 async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
@@ -109,6 +120,10 @@ function etcdSubject(clients: Clients<EtcdClient>): Subject {
       return kvs.map(({ key, value }): Pair => [key.toString(), value])
     },
     remove: (prefix) => etcd.delete().prefix(prefix).exec(),
+    compact: async () => {
+      const { header } = await etcd.get('missing').exec()
+      await etcd.kv.compact({ revision: header.revision, physical: true })
+    },
     execute: (program, size) => program.etcd(clients, size),
   }
 }

@@ -1,5 +1,6 @@
 // A cluster of one system: real processes on loopback, each with a data directory of its own below one temporary directory.
 
+import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -160,6 +161,16 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   async writtenBytesPerNode(): Promise<number> {
     const each = await Promise.all([...this.#servers.values()].map(({ pid }) => writtenBytes(pid)))
     return each.reduce((sum, bytes) => sum + bytes, 0) / each.length
+  }
+
+  /** The size of the files of all nodes whose path matches. */
+  bytesOnDisk(pattern: RegExp): number {
+    return readdirSync(this.#directory, { recursive: true, encoding: 'utf8' })
+      .filter((path) => pattern.test(path))
+      .reduce(
+        (sum, path) => sum + (statSync(join(this.#directory, path), { throwIfNoEntry: false })?.size ?? 0),
+        0,
+      )
   }
 
   /** Processor time of a node's first thread since it began. */

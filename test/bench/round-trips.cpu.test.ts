@@ -35,6 +35,12 @@ const pinned = {
   'many-callers': 6,
   'new-client': 8,
   'large-values': 1,
+  'shared-key-at-leader': 1,
+  'shared-key-at-follower': 2,
+  'save-and-list': 8,
+  'small-pages': 1,
+  'get-many': 4,
+  'queue-head': 8,
 }
 
 async function clientsOf(cluster: Cluster): Promise<Clients<TrivetClient>> {
