@@ -4,7 +4,7 @@ import type { Reservation } from '../budget/reservation.ts'
 import type { StaleReadLimits } from '../node/node-api.ts'
 import { maxReadBytes } from '../store/model/bounds.ts'
 import type { Operation, TransactionCondition } from '../store/model/commands.ts'
-import { valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import { isMet } from '../store/model/operations.ts'
 import { type Response, responseOfRead } from './operations.ts'
 import type { Permit } from './permit.ts'
@@ -24,6 +24,7 @@ type ReadOptions = {
 type ReadOutcome = { readonly succeeded: boolean; readonly revision: number; readonly results: Response[] }
 
 type ReadOperation = Operation & { readonly type: 'get' | 'head' | 'exists' }
+type Part = ReadOperation | TransactionCondition
 
 const refusalCodes: readonly string[] = ['access-denied', 'no-such-store', 'invalid-key']
 
@@ -42,48 +43,74 @@ export async function tryReadTransaction(
 ): Promise<ReadOutcome | undefined> {
   const { conditions, onSuccess, onFailure } = transaction
   if (!onSuccess.every(isRead) || !onFailure.every(isRead)) return undefined
-  // Both branches are read, so that one read decides everything. The parts that need values come first.
-  const parts = [...conditions, ...onSuccess, ...onFailure]
-  const partsWithValue = parts.filter(needsValue)
-  const orderedParts = [...partsWithValue, ...parts.filter((part) => !needsValue(part))]
-  const valueCount = partsWithValue.length
+  const parts: readonly Part[] = [...conditions, ...onSuccess, ...onFailure]
+  // The conditions decide which values are needed. So a transaction with conditions first reads only metadata.
+  let partsWithValue = new Set<Part>(conditions.length === 0 ? onSuccess.filter(isGet) : [])
+  let reservation: Reservation | undefined
   try {
     const permit = await auth.authorize({
       ...caller,
       mode: 'read',
       staleness: mayBeStale(transaction) ? staleness : undefined,
     })
-    const reservation = valueCount > 0 ? openReservation?.() : undefined
-    const { items, revision } = await reads.getAcrossStores(permit, orderedParts, {
-      valueCount,
-      maxBytes: maxReadBytes,
-      reservation,
-    })
-    if (items.some((item, at) => at < valueCount && item !== undefined && item.value === undefined)) {
-      reservation?.forceResize(0)
-      return undefined
+    // Each attempt reads all keys, and the last attempt alone makes the outcome.
+    for (let attempt = 1; ; attempt++) {
+      const valueCount = partsWithValue.size
+      if (valueCount > 0) reservation ??= openReservation?.()
+      const orderedParts = [...partsWithValue, ...parts.filter((part) => !partsWithValue.has(part))]
+      const { items, revision } = await reads.getAcrossStores(permit, orderedParts, {
+        valueCount,
+        maxBytes: maxReadBytes,
+        reservation,
+      })
+      if (items.slice(0, valueCount).some(lacksValue)) break
+      const itemsByPart = new Map(orderedParts.map((part, at) => [part, items[at]]))
+      const succeeded = conditions.every((condition) => mayBeMet(condition, itemsByPart.get(condition)))
+      const branch = succeeded ? onSuccess : onFailure
+      const neededParts = [...(succeeded ? conditions.filter(comparesValue) : []), ...branch.filter(isGet)]
+      if (!neededParts.some((part) => lacksValue(itemsByPart.get(part)))) {
+        const bytes = branch
+          .filter(isGet)
+          .reduce((sum, get) => sum + (itemsByPart.get(get)?.value?.length ?? 0), 0)
+        auth.tokenLoad.countReads(permit, conditions.length + branch.length, bytes)
+        return {
+          succeeded,
+          revision,
+          results: branch.map((read) => responseOfRead(read.type, itemsByPart.get(read))),
+        }
+      }
+      // The third attempt reads every value that may be needed, so it is the last.
+      partsWithValue = new Set(
+        attempt === 1 ? neededParts : parts.filter((part) => isGet(part) || comparesValue(part)),
+      )
     }
-    const itemsByPart = new Map(orderedParts.map((part, at) => [part, items[at]]))
-    const succeeded = conditions.every((condition) => {
-      const item = itemsByPart.get(condition)
-      return isMet(condition, item && { revision: item.revision, size: valueSize(item), value: item.value })
-    })
-    const results = (succeeded ? onSuccess : onFailure).map((read) =>
-      responseOfRead(read.type, itemsByPart.get(read)),
-    )
-    return { succeeded, revision, results }
   } catch (error) {
-    if (refusalCodes.includes(requireTrivetError(error).code)) return undefined
-    throw error
+    if (!refusalCodes.includes(requireTrivetError(error).code)) throw error
   }
+  reservation?.forceResize(0)
+  return undefined
 }
 
 function isRead(operation: Operation): operation is ReadOperation {
   return operation.type === 'get' || operation.type === 'head' || operation.type === 'exists'
 }
 
-function needsValue({ type }: ReadOperation | TransactionCondition): boolean {
-  return type === 'get' || type === 'value'
+function isGet({ type }: Part): boolean {
+  return type === 'get'
+}
+
+function comparesValue({ type }: Part): boolean {
+  return type === 'value'
+}
+
+function lacksValue(item: ItemOrMetadata | undefined): boolean {
+  return item !== undefined && item.value === undefined
+}
+
+/** Like `isMet`, but a value that was not read counts as equal if it has the right size. */
+function mayBeMet(condition: TransactionCondition, item: ItemOrMetadata | undefined): boolean {
+  const value = item?.value ?? (condition.type === 'value' ? condition.value : undefined)
+  return isMet(condition, item && { revision: item.revision, size: valueSize(item), value })
 }
 
 /** `maxStale` applies only to reads of one type in one store. Callers rely on all others being linearizable. */

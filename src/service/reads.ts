@@ -146,7 +146,7 @@ export class Reads extends ServicePart {
   /**
    * Reads keys of any granted stores at one revision. The permit needs no store. The first `valueCount` items
    * have their values, unless these exceed `maxBytes` together. Without a reservation, the caller must reserve
-   * that memory.
+   * that memory. The caller counts the read in the token's load.
    */
   async getAcrossStores(
     permit: Permit,
@@ -177,7 +177,6 @@ export class Reads extends ServicePart {
     const items = await (reservation === undefined
       ? readItems({ maxBytes, valueCount })
       : reserveAndRead({ ...options, reservation }, valueCount, readItems))
-    this.auth.tokenLoad.countReadItems(permit, items)
     return { items, revision }
   }
 

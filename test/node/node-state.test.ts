@@ -133,6 +133,18 @@ describe("a key that has expired by the leader's clock", () => {
       async (state) => (await state.list({ store: 'default', ...page })).items.map(({ key }) => text(key)),
     ],
     [
+      'a short stream',
+      async (state) =>
+        (await state.openRead([{ store: 'default' }], page)).allItems?.map(({ key }) => text(key)) ?? [],
+    ],
+    [
+      'a read across stores',
+      async (state) => {
+        const keys = ['a', 'b', 'c', 'd'].map((key) => ({ store: 'default', key: bytes(key) }))
+        return (await state.getAcrossStores(keys, {})).items.flatMap((item) => (item ? [text(item.key)] : []))
+      },
+    ],
+    [
       'a stream of keys',
       async (state) => {
         const read = await state.openRead([{ store: 'default' }], { ...page, limit: 1 })

@@ -63,6 +63,18 @@ function post(path: string, body: (state: FullState) => object, token?: string):
   return { prepare }
 }
 
+/** A transaction that only reads enters the log only if it has an idempotency key. */
+function readThroughLog(transactionOf: (state: FullState) => object): Row {
+  const prepare = (state: FullState) => {
+    const body = Buffer.from(JSON.stringify(transactionOf(state)))
+    return () => {
+      const headers = { 'content-type': 'application/json', 'idempotency-key': state.newName() }
+      return state.node.send('POST /v1/transactions', { token: reader, body, headers })
+    }
+  }
+  return { prepare }
+}
+
 function repeated(call: (state: FullState, n: number) => Promise<unknown>, count = repeats): Row {
   return { prepare: (state) => () => each(count, 1, (n) => call(state, n)) }
 }
@@ -178,6 +190,27 @@ const keyRows = {
     }),
   })),
   'transaction of gets': {
+    ...readThroughLog((state) =>
+      transaction({ onSuccess: onLarge(state, { op: 'get' }, state.sizes.largeKeys) }),
+    ),
+    grows: ['bytes'],
+    retains: largeValues,
+  },
+  'transaction of heads': readThroughLog((state) =>
+    transaction({
+      conditions: onLarge(state, { exists: true }),
+      onSuccess: onLarge(state, { op: 'head' }),
+      onFailure: onLarge(state, { op: 'get' }),
+    }),
+  ),
+  'transaction of exists': readThroughLog((state) =>
+    transaction({ onSuccess: onLarge(state, { op: 'exists' }) }),
+  ),
+  'transaction that compares values': {
+    ...readThroughLog((state) => transaction({ conditions: onLarge(state, { value: 'eA==' }) })),
+    grows: ['bytes'],
+  },
+  'transaction of gets without the log': {
     ...post(
       '/v1/transactions',
       (state) => transaction({ onSuccess: onLarge(state, { op: 'get' }, state.sizes.largeKeys) }),
@@ -185,29 +218,6 @@ const keyRows = {
     ),
     grows: ['bytes'],
     retains: largeValues,
-  },
-  'transaction of heads': post(
-    '/v1/transactions',
-    (state) =>
-      transaction({
-        conditions: onLarge(state, { exists: true }),
-        onSuccess: onLarge(state, { op: 'head' }),
-        onFailure: onLarge(state, { op: 'get' }),
-      }),
-    reader,
-  ),
-  'transaction of exists': post(
-    '/v1/transactions',
-    (state) => transaction({ onSuccess: onLarge(state, { op: 'exists' }) }),
-    reader,
-  ),
-  'transaction that compares values': {
-    ...post(
-      '/v1/transactions',
-      (state) => transaction({ conditions: onLarge(state, { value: 'eA==' }) }),
-      reader,
-    ),
-    grows: ['bytes'],
   },
   'transaction of touches': {
     ...post('/v1/transactions', (state) =>

@@ -99,7 +99,7 @@ export const ofStore = {
     leases: 'page of leases',
     get: 'get a large value',
     getAll: 'MGET of many keys',
-    getAcrossStores: 'transaction of gets',
+    getAcrossStores: 'transaction of gets without the log',
     list: 'page of small values',
     openRead: 'stream of all keys',
     readHistory: 'stream of the past',
