@@ -140,7 +140,7 @@ test('a long listing gets 429 while too many are open, and a short listing or co
   const client = await stalledReader(fixture)
   const headers = { accept: 'application/x-ndjson' }
   for (const route of ['keys', 'count'])
-    expect((await fixture.as('GET', `/v1/stores/carts/${route}`, { headers })).status).toBe(200)
+    expect((await fixture.as('GET', `/v1/stores/carts/${route}?prefix=key-3`, { headers })).status).toBe(200)
   const longListing = '/v1/stores/carts/keys?values=true&prefix=key-2'
   expect(await fixture.as('GET', longListing, { headers })).toMatchObject({
     status: 429,

@@ -263,10 +263,11 @@ export class FullState {
     })
   }
 
-  /** Reads the revision with a read of an empty history, which also waits until all changes are in LevelDB. */
+  /** Reads the revision with a read of a history, which also waits until all changes are in LevelDB. */
   async revision(): Promise<number> {
-    const response = await this.node.open('GET /v1/stores/s0/history?limit=1')
-    if (response.statusCode !== 200) throw new Error(`The history of s0 answers ${response.statusCode}`)
+    await this.fill(['other'])
+    const response = await this.node.open('GET /v1/stores/other/history?key=none')
+    if (response.statusCode !== 200) throw new Error(`The history answers ${response.statusCode}`)
     await response.toArray()
     return Number(response.headers['trivet-revision'])
   }
