@@ -284,6 +284,27 @@ describe('every kind of write in one batch (rule 18)', () => {
       }),
   )
 
+  it('a write keeps its idempotency key if it is refused behind a write of an expired session', () =>
+    withClient(async ({ store, faults }) => {
+      const add = () => store.increment('n', 1, { idempotencyKey: 'once' })
+      await add()
+      faults.push(refused(410, 'session-expired'))
+      expect(await Promise.all([store.increment('n', 10), add()])).toEqual([11n, 1n])
+    }))
+
+  it('an invalid write does not keep an earlier write of its key from being retried', () =>
+    withClient(async ({ store, faults }) => {
+      const results = [
+        { status: 503, code: 'no-leader' },
+        { status: 413, code: 'value-too-large' },
+      ]
+      faults.push(async () => Response.json({ results }))
+      expect(await Promise.allSettled([store.set('k', ''), store.set('k', large)])).toMatchObject([
+        { status: 'fulfilled' },
+        { reason: { code: 'value-too-large' } },
+      ])
+    }))
+
   it('a batch ends at 4,000 operations or 4 MiB, and passes over aborted writes', () =>
     withClient(async ({ store, requests }) => {
       await Promise.all(times(5, () => store.deleteMany(times(1000, String))))

@@ -115,7 +115,7 @@ export class Batch {
    */
   #findOvertaken(responses: readonly HttpResponse[]): ReadonlySet<PlaceInWriteOrder | undefined> {
     const decided = responses.flatMap((part, index) =>
-      isRetriedRefusal(part) ? [] : (this.attempts[index]?.call.place ?? []),
+      isRetriedRefusal(part) || isInvalid(part) ? [] : (this.attempts[index]?.call.place ?? []),
     )
     return PlaceInWriteOrder.awaitedBy(new Set(decided), this.#places)
   }
@@ -151,6 +151,11 @@ export function unbatchedRequestOf(request: BatchableRequest): HttpRequest | und
  */
 function idempotencyFieldOf(request: BatchableRequest): string {
   return unbatchedRequestOf(request) === undefined ? 'batchIdempotencyKey' : 'idempotencyKey'
+}
+
+/** Such a write has no effect, so it overtakes nothing. */
+function isInvalid({ status }: HttpResponse): boolean {
+  return status === 400 || status === 403 || status === 413
 }
 
 function isRetriedRefusal({ status }: HttpResponse): boolean {
