@@ -25,12 +25,8 @@ export type BurstOptions = {
   readonly maxPauseMs: number
 }
 
-/**
- * One write of a burst, a series of calls that are sent without waiting for responses. Writes must take
- * effect in call order, except that two increments may swap, and so may two range deletes.
- */
+/** One write of a burst, a series of calls that are sent without waiting for responses. */
 type BurstWrite = {
-  readonly type: 'write' | 'increment' | 'range'
   readonly callLabel: string
   readonly keys: readonly string[]
   readonly send: () => Promise<{ readonly revision: number }>
@@ -146,7 +142,6 @@ async function sendBurst(
 }
 
 function mustKeepOrder(one: BurstWrite, other: BurstWrite): boolean {
-  if (one.type !== 'write' && one.type === other.type) return false
   return one.keys.some((key) => other.keys.includes(key))
 }
 
@@ -166,7 +161,6 @@ function chooseWrite(
   const key = random.pick(allKeys)
   const value = String(callIndex)
   const createWrite = (callLabel: string, send: BurstWrite['send'], keys = [key]): BurstWrite => ({
-    type: 'write',
     callLabel,
     keys,
     send,
@@ -194,17 +188,7 @@ function chooseWrite(
           .commit(writeOptions),
       deletesFirst ? allKeys : [key],
     ),
-    {
-      type: 'increment',
-      callLabel: 'increment',
-      keys: [key],
-      send: () => store.incrementDetailed(key, 1, writeOptions),
-    },
-    {
-      type: 'range',
-      callLabel: 'deleteRange',
-      keys: allKeys,
-      send: () => store.deleteRange({ prefix }, writeOptions),
-    },
+    createWrite('increment', () => store.incrementDetailed(key, 1, writeOptions)),
+    createWrite('deleteRange', () => store.deleteRange({ prefix }, writeOptions), allKeys),
   ])
 }
