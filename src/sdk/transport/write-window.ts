@@ -18,10 +18,16 @@ const maxExemptWork = 4
 /** The rate that a new client assumes, and the lowest rate, in operations per millisecond. */
 const initialRate = 6
 const minRate = 2
+/**
+ * The window grows once in each round trip. If a timeout has fewer round trips than this, writes would time out
+ * in the queue while the cluster is idle. The client then leaves it to the nodes to refuse an overload.
+ */
+const minRoundTripsPerTimeout = 8
 
 type WindowedWrite = { readonly request: { readonly work?: Work | undefined }; readonly deadline: number }
 
 export class WriteWindow {
+  readonly #callTimeoutMs: number
   /** The rate is an average over this time. A write that takes longer shows an overload. */
   readonly #periodMs: number
   /** The writes in flight, each with the time of its admission. A write stays here during its retries. */
@@ -32,10 +38,14 @@ export class WriteWindow {
   #rate = initialRate
   /** The lowest latency of a write, up to a limit, because a high latency may come from an overload. */
   #roundTripMs: number
+  /** The lowest latency of a write. Undefined until a write has run without a burst that could explain it. */
+  #idleLatencyMs: number | undefined
   #finishedWork = 0
   #measuredSince = 0
+  #lastLeftAt = 0
 
   constructor(callTimeoutMs: number) {
+    this.#callTimeoutMs = callTimeoutMs
     this.#periodMs = callTimeoutMs / 4
     this.#roundTripMs = callTimeoutMs / 20
   }
@@ -60,11 +70,13 @@ export class WriteWindow {
 
   /** Must be called when a write ends. Calling it again is harmless. */
   leave(write: WindowedWrite, hasSucceeded: boolean): void {
-    if (workOf(write) <= maxExemptWork) return
     const now = performance.now()
+    if (hasSucceeded) this.#measureIdleLatency(write, now)
+    if (workOf(write) <= maxExemptWork) return
     const admittedAt = this.#admitted.get(write)
     if (admittedAt !== undefined) {
       this.#admitted.delete(write)
+      this.#lastLeftAt = now
       this.#workInFlight -= workOf(write)
       if (hasSucceeded) this.#measure(workOf(write), { admittedAt, now })
     }
@@ -82,8 +94,17 @@ export class WriteWindow {
   }
 
   #hasRoomFor({ deadline }: WindowedWrite, now: number): boolean {
+    if (minRoundTripsPerTimeout * (this.#idleLatencyMs ?? 0) > this.#callTimeoutMs) return true
     // The window stays above the work of one round trip, or a distant client would never clear a backlog.
     return this.#workInFlight <= this.#rate * Math.max((deadline - now) / 4, 1.25 * this.#roundTripMs)
+  }
+
+  #measureIdleLatency({ deadline }: WindowedWrite, now: number): void {
+    const startedAt = deadline - this.#callTimeoutMs
+    const latencyMs = now - startedAt
+    if (this.#idleLatencyMs !== undefined) this.#idleLatencyMs = Math.min(this.#idleLatencyMs, latencyMs)
+    else if (this.#workInFlight / minRate <= latencyMs / 4 && startedAt >= this.#lastLeftAt)
+      this.#idleLatencyMs = latencyMs
   }
 
   #measure(work: number, { admittedAt, now }: { readonly admittedAt: number; readonly now: number }): void {

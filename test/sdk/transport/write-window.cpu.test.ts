@@ -78,6 +78,11 @@ it('a distant client sends more at once when it has seen that the cluster keeps 
     expect(await durationOf(burst(store, 80))).toBeLessThan(2 * 300)
   }))
 
+it('a client whose timeout has only a few round trips sends a burst at once', () =>
+  withServer({ keysPerMs: 10_000, roundTripMs: 1500 }, async (store) => {
+    expect(new Set(await burst(store, 40))).toEqual(new Set(['done']))
+  }))
+
 it('a small write does not wait behind a burst, and an aborted burst frees its room and its keys', () =>
   withServer({ keysPerMs: 10, roundTripMs: 1 }, async (store) => {
     const ends = burst(store, 60, AbortSignal.timeout(100))
