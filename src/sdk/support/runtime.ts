@@ -11,6 +11,10 @@ export const hasIsolatedRequests = 'WebSocketPair' in globalThis
 export const isBrowser =
   'isSecureContext' in globalThis && 'location' in globalThis && !('Deno' in globalThis)
 
+/** Whether `next build` runs this code. Deno is left out, because it asks its user before it reads a variable. */
+export const isNextBuild =
+  !('Deno' in globalThis) && Object(globalThis).process?.env?.NEXT_PHASE === 'phase-production-build'
+
 /**
  * Returns a function that calls `create` once, and reuses the value until the next microtask. SDK calls that
  * are made in one synchronous run of code then share the value. Different incoming requests of a Cloudflare

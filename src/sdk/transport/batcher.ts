@@ -5,6 +5,7 @@
 
 import { operationLimits } from '../../protocol/rest.ts'
 import { maxBatchWork, type Work } from '../model/work.ts'
+import { isNextBuild } from '../support/runtime.ts'
 import {
   Batch,
   type BatchedAttempt,
@@ -97,7 +98,15 @@ export class Batcher {
   #enqueue(attempt: BatchedAttempt): void {
     const { work, batchQueryString } = attempt.call.request
     const hasOwnQuery = batchQueryString !== undefined && !batchQueryString.startsWith('?maxStale=')
-    if (hasOwnQuery || work.type === 'large' || (this.#isNodeOlder && needsOrderedBatch(attempt.call))) {
+    // `next build` makes a page dynamic only if that page calls `fetch` itself. A read in the request of another
+    // page would leave it static, with this value for ever.
+    const needsOwnFetch = isNextBuild && attempt.call.request.effect === 'none'
+    if (
+      hasOwnQuery ||
+      needsOwnFetch ||
+      work.type === 'large' ||
+      (this.#isNodeOlder && needsOrderedBatch(attempt.call))
+    ) {
       // The request leaves in a microtask, so that it includes this tick's later writes of its keys.
       void Promise.resolve().then(() => this.#sendInOneRequest([attempt]))
       return

@@ -21,12 +21,13 @@ it.each([
     cacheComponents: false,
     dynamicPages: [
       connected,
-      ...Array.from({ length: 12 }, () => page(`return ${read}`)),
+      page(`return ${read}`),
+      page(`await new Promise((resolve) => setTimeout(resolve, 1000)); return ${read}`),
       page('for await (const entry of store.entries()) return entry.text()'),
     ],
     // This page keeps a request in flight while the other pages read, with the same client.
     staticPage: page(
-      `for (let n = 0; n < 100; n++) await ${read}; return ${read}`,
+      `for (const end = Date.now() + 4000; Date.now() < end; ) await ${read}; return ${read}`,
       "export const dynamic = 'force-static'\nexport const revalidate = 3600",
     ),
   },
