@@ -5,7 +5,16 @@ import { expect, it } from 'vitest'
 import { identifiedByLogId } from '../../../src/raft/log-identity.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { add, makeLeader, readWithRetries, soon, startScheduleCluster, write } from './steps.ts'
+import {
+  add,
+  copyAtRestart,
+  makeLeader,
+  readWithRetries,
+  soon,
+  startScheduleCluster,
+  unlessRefused,
+  write,
+} from './steps.ts'
 
 it.each([1, 3])(
   'a cluster that still uses an older command version accepts writes through every member after restarts: %i initial nodes',
@@ -56,5 +65,31 @@ it.each([
     await delay(10)
     expect(replica.status.leader).toBe('peer-n1')
     expect(replica.hasIncarnation).toBe(usesClock)
+  }),
+)
+
+it(
+  'a process that repeats an incarnation does not take the outcomes of the earlier process for its own (rule 16)',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster({ commandVersion: 8 })
+    const incarnation = () =>
+      eventually('n3 to open its log', () => cluster.node('n3').internals?.wal?.recovered.incarnation, 10, 1)
+    await makeLeader(cluster, 'n1')
+    // Quick restarts put the incarnation ahead of the clock, as if the clock had been set back.
+    for (let start = 0; start < 20; start++) {
+      await cluster.crash('n3')
+      await cluster.start('n3')
+      await incarnation()
+    }
+    const putBack = await copyAtRestart(cluster, 'n3')
+    const first = await incarnation()
+    await write(cluster, 'n3', 'first')
+    await putBack()
+    // The others restart too, so that they forget the earlier process.
+    await cluster.crash('n1', 'n2')
+    await cluster.startAll()
+    expect(await incarnation()).toBe(first)
+    const acknowledged = await unlessRefused(cluster.set('n3', 'second', 'v'))
+    expect(await readWithRetries(cluster, 'n1', 'second')).toEqual({ value: acknowledged && 'v' })
   }),
 )
