@@ -92,6 +92,11 @@ export class Writes extends ServicePart {
     })
   }
 
+  /** See `NodeApi.waitForBulkRoom`. */
+  waitForBulkRoom({ deadline, signal }: WaitOptions): Promise<void> {
+    return this.node.waitForBulkRoom({ deadline, signal })
+  }
+
   /** Proposes commands that this class or `Transactions.prepare` has built. */
   executeCommands(...call: Parameters<NodeApi['executeMany']>): ReturnType<NodeApi['executeMany']> {
     return this.node.executeMany(...call)

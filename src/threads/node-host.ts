@@ -244,6 +244,8 @@ export class NodeHost {
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),
           ),
+      bulkRoom: ({ epochDeadline }: DeadlineParam) =>
+        node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline) }),
       revision: async (
         { epochDeadline, revision, ...target }: DeadlineParam & ReadTarget & { revision: number },
         id: number,

@@ -274,6 +274,10 @@ export class RemoteNode implements NodeApi {
     })
   }
 
+  waitForBulkRoom({ deadline, signal }: WaitOptions): Promise<void> {
+    return this.#nodeThread.call('bulkRoom', { epochDeadline: epochTimeOf(deadline) }, signal)
+  }
+
   addEvaluator(evaluator: ScriptEvaluationStarter): () => void {
     const { scriptEvaluators } = this.#nodeThread
     scriptEvaluators.add(evaluator)

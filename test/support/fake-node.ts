@@ -270,6 +270,10 @@ export class FakeNode implements LocalNode {
     return Promise.all(commands.map(settled))
   }
 
+  async waitForBulkRoom(): Promise<void> {
+    if (this.faults.refuse !== undefined) throw this.faults.refuse
+  }
+
   async executeEncoded(
     commands: readonly (Uint8Array | TrivetError)[],
     options: WaitOptions,

@@ -4,6 +4,7 @@ import { operationLimits } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
+import { idempotencyHeaders } from '../codec/idempotency.ts'
 import {
   type BodyFormat,
   bodyFormatOf,
@@ -19,6 +20,9 @@ import { chunkSourceOf, type DirectResponse } from './direct-response.ts'
 /** A response of up to this many bytes is sent at once. A larger response is streamed in chunks. */
 const maxUnstreamedBytes = 256 * 1024
 
+/** A body of this size may have hundreds of writes. */
+const minBulkBodyBytes = 48 * 1024
+
 type OperationBody = {
   readonly format: BodyFormat
   readonly fields: Readonly<Record<string, unknown>>
@@ -31,7 +35,7 @@ type OperationBody = {
 export async function readOperationBody(
   response: DirectResponse,
   permit: Permit,
-  { bodyReader, service: { limits } }: { readonly bodyReader: BodyReader; readonly service: Service },
+  { bodyReader, service: { limits, writes } }: { readonly bodyReader: BodyReader; readonly service: Service },
   allowedFields: readonly string[],
   minLimitBytes = 0,
 ): Promise<OperationBody> {
@@ -44,7 +48,11 @@ export async function readOperationBody(
     maxBytes: maxBodyBytes,
     memoryPerBodyByte: format === 'json' ? 2 : 1,
   } as const
-  const body = await decodeBody(format, await bodyReader.read(response, permit, limit))
+  const bytes = await bodyReader.read(response, permit, limit)
+  // Reads must not wait for writes, and only these headers show a write before the body is decoded.
+  const isWrite = idempotencyHeaders.some((name) => response.message.headers[name] !== undefined)
+  if (isWrite && bytes.length >= minBulkBodyBytes) await writes.waitForBulkRoom(permit)
+  const body = await decodeBody(format, bytes)
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
   }

@@ -96,6 +96,13 @@ export class AdmissionControl {
     return this.#window.run(commands, options, () => this.#options.propose(commands, options))
   }
 
+  /** See `NodeApi.waitForBulkRoom`. */
+  async waitForBulkRoom(options: WaitOptions): Promise<void> {
+    if (this.#closeError !== undefined) return
+    this.#options.onEnqueue()
+    await this.#window.waitForRoom(options)
+  }
+
   #expensivePartsOf(commands: EncodedCommands): readonly ExpensivePart[] {
     const parts: ExpensivePart[] = []
     let candidateCount = 0

@@ -1,6 +1,9 @@
 // Limits how many keys of bulk writes a node has on their way through the log. In the log a write can no longer
 // be refused, so a burst that is too large would end with `outcome-unknown`. Here the writes wait in the order
 // of their arrival, and those that cannot finish in time are refused without effect.
+//
+// Decoding all requests of a burst would take the time that its first requests need. So a large request can
+// wait here before it is decoded, too.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -17,11 +20,10 @@ type BulkWindowOptions = {
 }
 
 type WaitingCall = {
-  readonly commands: EncodedCommands
   readonly bytes: number
-  readonly keyCount: number
-  readonly propose: () => Promise<CommandResults>
-  readonly waiter: Waiter<CommandResults>
+  /** Called in the call's turn, so that the window counts its keys before the next call is considered. */
+  readonly start: (() => Promise<CommandResults>) | undefined
+  readonly waiter: Waiter<CommandResults | TrivetError>
   readonly arrivedAt: number
   readonly refuseAt: number
 }
@@ -45,19 +47,23 @@ const durationMargin = 1.5
 export class BulkWindow {
   readonly #options: BulkWindowOptions
   readonly #waitingCalls = new Set<WaitingCall>()
+  /** The requests that are not decoded yet. They have no `start`. */
+  readonly #waitingRequests = new Set<WaitingCall>()
   readonly #deadlines = new EarliestDeadline()
   #waitingBytes = 0
   #proposedKeys = 0
   /** The applied keys. The count fades over `windowMs`, but not while no keys are proposed. */
   #recentKeys = 0
   #fadedAt = 0
+  /** When a call would end if it had started at the end of the last call, with a margin. */
+  #minDeadline = 0
 
   constructor(options: BulkWindowOptions) {
     this.#options = options
   }
 
   get waitingCount(): number {
-    return this.#waitingCalls.size
+    return this.#waitingCalls.size + this.#waitingRequests.size
   }
 
   mustWait({ keyCount = 0 }: WaitOptions): boolean {
@@ -68,66 +74,83 @@ export class BulkWindow {
   run(
     commands: EncodedCommands,
     wait: WaitOptions,
-    propose: WaitingCall['propose'],
+    propose: () => Promise<CommandResults>,
   ): Promise<CommandResults> {
-    const { keyCount = 0, deadline } = wait
+    const { keyCount = 0 } = wait
     if (keyCount < minBulkKeys) return propose()
-    if (!this.mustWait(wait)) return this.#start(keyCount, propose)
-    const arrivedAt = this.#options.clock.monotonic()
-    const maxWaitMs = maxWaitFraction * (deadline - arrivedAt)
-    const bytes = commands.reduce(
-      (sum, command) => sum + (command instanceof Uint8Array ? command.length : 0),
-      0,
-    )
-    const [oldestCall] = this.#waitingCalls
-    if (
-      oldestCall !== undefined &&
-      (arrivedAt - oldestCall.arrivedAt > maxWaitMs || this.#waitingBytes + bytes > this.#options.maxBytes)
-    )
-      return Promise.resolve(failAll(commands, overloadedError()))
-    const waiter = new Waiter<CommandResults>(wait, () => this.#remove(call))
-    const call: WaitingCall = {
-      commands,
-      bytes,
-      keyCount,
-      propose,
-      waiter,
-      arrivedAt,
-      refuseAt: arrivedAt + maxWaitMs,
+    if (!this.mustWait(wait)) {
+      const proposal = this.#start(keyCount, propose)
+      this.#advance()
+      return proposal
     }
-    if (waiter.isSettled) return waiter.promise
-    this.#waitingCalls.add(call)
-    this.#waitingBytes += bytes
-    this.#deadlines.add(call.refuseAt)
-    return waiter.promise
+    let bytes = 0
+    for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
+    return this.#wait(this.#waitingCalls, wait, bytes, () => this.#start(keyCount, propose)).then(
+      (results) => (results instanceof TrivetError ? failAll(commands, results) : results),
+    )
+  }
+
+  /** See `NodeApi.waitForBulkRoom`. */
+  async waitForRoom(wait: WaitOptions): Promise<void> {
+    // Each arrival lets one request go, so that the ticks do not limit the rate of requests with few keys.
+    this.#advance()
+    if (this.waitingCount === 0 && !this.#isFull) return
+    const refusal = await this.#wait(this.#waitingRequests, wait, 0, undefined)
+    if (refusal instanceof TrivetError) throw refusal
   }
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
-    if (!this.#deadlines.mayHavePassed(now)) return
-    for (const call of this.#waitingCalls) {
-      if (call.refuseAt > now) this.#deadlines.add(call.refuseAt)
-      else this.#refuse(call, overloadedError())
+    if (this.#deadlines.mayHavePassed(now)) {
+      for (const call of [...this.#waitingCalls, ...this.#waitingRequests]) {
+        if (call.refuseAt > now) this.#deadlines.add(call.refuseAt)
+        else this.#end(call, overloadedError())
+      }
     }
+    this.#advance()
   }
 
   /** Refuses all calls that wait. */
   close(error: TrivetError): void {
-    for (const call of this.#waitingCalls) this.#refuse(call, error)
+    for (const call of [...this.#waitingCalls, ...this.#waitingRequests]) this.#end(call, error)
+  }
+
+  #wait(
+    queue: Set<WaitingCall>,
+    wait: WaitOptions,
+    bytes: number,
+    start: WaitingCall['start'],
+  ): Promise<CommandResults | TrivetError> {
+    const arrivedAt = this.#options.clock.monotonic()
+    const maxWaitMs = maxWaitFraction * (wait.deadline - arrivedAt)
+    const [oldestCall] = queue
+    if (
+      oldestCall !== undefined &&
+      (arrivedAt - oldestCall.arrivedAt > maxWaitMs || this.#waitingBytes + bytes > this.#options.maxBytes)
+    )
+      return Promise.resolve(overloadedError())
+    const waiter: WaitingCall['waiter'] = new Waiter(wait, () => this.#remove(call))
+    const call = { bytes, start, waiter, arrivedAt, refuseAt: arrivedAt + maxWaitMs }
+    if (waiter.isSettled) return waiter.promise
+    queue.add(call)
+    this.#waitingBytes += bytes
+    this.#deadlines.add(call.refuseAt)
+    return waiter.promise
   }
 
   get #isFull(): boolean {
     return this.#proposedKeys >= minWindowKeys + this.#recentKeys
   }
 
-  #start(keyCount: number, propose: WaitingCall['propose']): Promise<CommandResults> {
+  #start(keyCount: number, propose: () => Promise<CommandResults>): Promise<CommandResults> {
     const startedAt = this.#fade()
     this.#proposedKeys += keyCount
     const finish = (appliedKeys: number): void => {
       const now = this.#fade()
       this.#proposedKeys -= keyCount
       this.#recentKeys += appliedKeys
-      this.#startWaitingCalls(now + durationMargin * (now - startedAt))
+      this.#minDeadline = now + durationMargin * (now - startedAt)
+      this.#advance()
     }
     // The commands may still be in the log. Otherwise clients that hang up could fill it.
     const finishLater = () => this.#options.waitUntilApplied().then(() => finish(0))
@@ -147,27 +170,34 @@ export class BulkWindow {
     return now
   }
 
-  #startWaitingCalls(minDeadline: number): void {
-    for (const call of this.#waitingCalls) {
-      const { waiter, keyCount, propose } = call
-      if (waiter.deadline < minDeadline) this.#refuse(call, overloadedError())
-      else if (this.#isFull) return
-      else {
-        this.#remove(call)
-        this.#start(keyCount, propose).then(
-          (results) => waiter.resolve(results),
-          (error: unknown) => waiter.reject(error),
-        )
+  #advance(): void {
+    for (const queue of [this.#waitingCalls, this.#waitingRequests]) {
+      for (const call of queue) {
+        const { waiter, start } = call
+        if (waiter.deadline < this.#minDeadline) this.#end(call, overloadedError())
+        else if (this.#isFull) return
+        else if (start === undefined) {
+          // The request's keys are not known yet. So the next request follows when they are, or at a tick.
+          this.#end(call, [])
+          return
+        } else {
+          this.#remove(call)
+          start().then(
+            (results) => waiter.resolve(results),
+            (error: unknown) => waiter.reject(error),
+          )
+        }
       }
     }
   }
 
-  #refuse(call: WaitingCall, error: TrivetError): void {
+  #end(call: WaitingCall, result: CommandResults | TrivetError): void {
     this.#remove(call)
-    call.waiter.resolve(failAll(call.commands, error))
+    call.waiter.resolve(result)
   }
 
   #remove(call: WaitingCall): void {
+    this.#waitingRequests.delete(call)
     if (this.#waitingCalls.delete(call)) this.#waitingBytes -= call.bytes
   }
 }

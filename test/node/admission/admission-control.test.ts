@@ -146,6 +146,21 @@ describe('the window for bulk writes', () => {
     expect(proposed.slice(5)).toEqual(['small'])
   })
 
+  it('lets requests be decoded only as room appears, and refuses late requests before that', async () => {
+    const { control, apply, load } = setUp()
+    void load(1, { keyCount: 5000 })
+    const events: string[] = []
+    for (const deadline of [200, 5001, 5002])
+      control.waitForBulkRoom({ deadline }).then(
+        () => events.push(`decode ${deadline}`) && load(1, { keyCount: 20_000 }),
+        ({ code }) => events.push(code),
+      )
+    await apply(100)
+    expect(events).toEqual(['overloaded', 'decode 5001'])
+    await apply(100)
+    expect(events.at(-1)).toBe('decode 5002')
+  })
+
   it('counts a call with an unknown outcome until the node has caught up', async () => {
     const { proposed, caughtUp, apply, load } = setUp()
     void load(6)
