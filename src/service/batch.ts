@@ -35,7 +35,11 @@ type BatchOptions = {
 }
 
 /** The result of one operation. `replayed` is true if the operation is a write that was a retry. */
-export type BatchResult = { readonly response: WriteResponse | TrivetError; readonly replayed: boolean }
+export type BatchResult = {
+  readonly response: WriteResponse | TrivetError
+  readonly replayed: boolean
+  readonly isTransaction?: boolean
+}
 
 type BatchReply = {
   /** One result for each operation, in the order of the operations. */
@@ -243,7 +247,7 @@ class BatchExecution {
     }
     // The `index` of a transaction's error names one of the transaction's own operations.
     if (response instanceof TrivetError && !isTransaction) this.#recordError(position, response, replayed)
-    else this.#results[position] = { response, replayed }
+    else this.#results[position] = { response, replayed, isTransaction }
   }
 
   #recordError(position: number, error: unknown, replayed = false): void {

@@ -149,8 +149,9 @@ export class BulkWindow {
       const now = this.#fade()
       this.#proposedKeys -= keyCount
       this.#recentKeys += appliedKeys
-      this.#minDeadline = now + durationMargin * (now - startedAt)
+      if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
       this.#advance()
+      if (this.#proposedKeys === 0 && this.waitingCount === 0) this.#minDeadline = 0
     }
     // The commands may still be in the log. Otherwise clients that hang up could fill it.
     const finishLater = () => this.#options.waitUntilApplied().then(() => finish(0))
