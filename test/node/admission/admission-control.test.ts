@@ -152,7 +152,10 @@ describe('the window for bulk writes', () => {
     const events: string[] = []
     for (const deadline of [200, 5001, 5002])
       control.waitForBulkRoom({ deadline }).then(
-        () => events.push(`decode ${deadline}`) && load(1, { keyCount: 20_000 }),
+        () => {
+          events.push(`decode ${deadline}`)
+          void load(1, { keyCount: 20_000 })
+        },
         ({ code }) => events.push(code),
       )
     await apply(100)
