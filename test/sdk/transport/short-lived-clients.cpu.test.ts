@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 
-it("a new client's first write takes one log entry, through any node", () =>
+it("a new client's first write takes one log entry, through any node, and the metrics count its session", () =>
   simulate({ seed: 1 }, async (cluster) => {
     const lastApplied = async () => {
       await cluster.advance('2s')
@@ -16,6 +16,10 @@ it("a new client's first write takes one log entry, through any node", () =>
       await client.store('default').increment('visits')
     }
     expect((await lastApplied()) - before).toBe(cluster.endpoints.length)
+    const headers = { authorization: `Bearer ${cluster.token}` }
+    const metrics = await (await fetch(`${cluster.endpoints[0]}/metrics`, { headers })).text()
+    expect(metrics).toMatch(/^trivet_sessions 3$/m)
+    expect(metrics).toMatch(/^trivet_session_usage_ratio 0\.00003$/m)
   }))
 
 it('a first write counts once if its response is lost, and a proxy delivers copies much later (rule 18)', () =>
