@@ -20,14 +20,18 @@ it("a watcher at a follower sees each of a series of writes without waiting for 
     const events = storeAt((leaderAt + 1) % 3)
       .watch({ key: 'key', snapshot: true })
       [Symbol.asyncIterator]()
-    await events.next()
+    const next = async (type: string): Promise<void> => {
+      while ((await events.next()).value.type !== type);
+    }
+    await next('progress')
     const virtualStart = performance.now()
-    for (let n = 0; n < writes; n++) await Promise.all([leader.set('key', String(n)), events.next()])
+    for (let n = 0; n < writes; n++) await Promise.all([leader.set('key', String(n)), next('set')])
     const virtualMs = performance.now() - virtualStart
     await events.return?.()
     return virtualMs / writes
   })
   if (run.type === 'failed') throw run.error
   // The commit takes one round trip, and its notice half of one.
+  expect(run.value).toBeGreaterThan(roundTripMs)
   expect(run.value).toBeLessThan(2 * roundTripMs)
 })
