@@ -53,6 +53,8 @@ export type PageIterator = Pick<RowIterator, 'nextv' | 'close'>
 export type PinnedIterator = PageIterator & {
   /** Continues at this key, inclusive. Reads the disk on the event loop, as `getSync` does. */
   seek(key: Uint8Array): void
+  /** Whether a recent seek was slow, so that the caller should skip rows with `nextv` for now. */
+  prefersThreadPool?(): boolean
 }
 
 /** The value files of one moment. They stay readable until `release`, even if they are garbage-collected. */
@@ -247,6 +249,13 @@ const checkpointsDirectory = 'frozen'
  */
 let checkpointCount = 0
 
+/**
+ * A seek steps over all deleted rows at its target, and classic-level can seek only on the event loop. So after
+ * a seek of `ms` milliseconds or more, no listing seeks for `pauseFactor` times as long. Otherwise a few listings
+ * after a mass delete could together hold up Raft's heartbeats.
+ */
+const slowSeek = { ms: 10, pauseFactor: 4 } as const
+
 const compactionStepBytes = 64 * 1024 * 1024
 
 /** The native methods that the types of `level` omit, because those types cover browsers too. */
@@ -294,6 +303,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   #writtenBytes = 0
   #compactionCount = 0
   #hasObsoleteFiles = false
+  #seeksPausedUntil = Number.NEGATIVE_INFINITY
 
   constructor(
     directory: string,
@@ -310,7 +320,13 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     const writtenBytes = this.#writtenBytes
     return {
       nextv: (size) => iterator.nextv(size),
-      seek: (key) => iterator.seek(key),
+      seek: (key) => {
+        const startedAt = realClock.monotonic()
+        iterator.seek(key)
+        const ms = realClock.monotonic() - startedAt
+        if (ms >= slowSeek.ms) this.#seeksPausedUntil = startedAt + ms + slowSeek.pauseFactor * ms
+      },
+      prefersThreadPool: () => realClock.monotonic() < this.#seeksPausedUntil,
       close: async () => {
         await iterator.close()
         // LevelDB removes replaced tables only at the end of a compaction, which an idle node may never start.

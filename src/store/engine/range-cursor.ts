@@ -90,8 +90,8 @@ export class RangeCursor {
     const start = this.#reverse ? range.lt : range.gte
     const lastKey = this.#lastStoredKey
     // In reverse, `start` itself is before the range. Seeking to it again would make no progress.
-    const mustSeek = lastKey !== undefined && this.#isBefore(lastKey, range) && !start.equals(lastKey)
-    if (mustSeek) {
+    const isInGap = lastKey !== undefined && this.#isBefore(lastKey, range) && !start.equals(lastKey)
+    if (isInGap && this.#storedRows?.prefersThreadPool?.() !== true) {
       this.#storedRows?.seek(start)
       this.#rowsSinceSeek = 0
     }

@@ -3,7 +3,9 @@
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel, writeBufferSize } from '../../../src/store/apply/open.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bootstrapRecord, del, memory, set, TestStates } from '../../support/state-fixtures.ts'
 
@@ -50,6 +52,36 @@ it('small pages skip a mass expiry in few reads, and hold up no other store', as
   for (const { items } of await Promise.all(pages)) expect(String(items[0]?.key)).toBe('last')
   expect(nextv.mock.calls.length).toBeLessThan(8 * 16)
   expect(reads.longReadCount()).toBe(0)
+})
+
+it('after a slow seek, listings skip rows in the thread pool for a while', async () => {
+  await using testStates = new TestStates()
+  const level = new LevelOnDisk(await testStates.directory(), { writeBufferSize })
+  await level.open()
+  const machine = await testStates.open(level, noBatches)
+  await machine.run(...Array.from({ length: 300 }, (_, n) => set(`${n % 3}/${n}`, 'v')))
+  await machine.state.flush()
+  const opened = level.iterator()
+  await opened.close()
+  let now = realClock.monotonic()
+  using _clock = vi.spyOn(realClock, 'monotonic').mockImplementation(() => now)
+  const realSeek = Object.getPrototypeOf(opened).seek
+  using seek = vi.spyOn(Object.getPrototypeOf(opened), 'seek').mockImplementation(function (
+    this: unknown,
+    key,
+  ) {
+    now += 100
+    realSeek.call(this, key)
+  })
+  const list = async (reverse: boolean) => {
+    const query = { store, reverse, delimiters: [Buffer.from('/')], limit: 10, maxBytes: 1000 }
+    return (await machine.state.reads.list(query)).items.map(({ key }) => key).join()
+  }
+  for (const seekCount of [1, 2]) {
+    expect(await Promise.all([list(false), list(true)])).toEqual(['0/,1/,2/', '2/,1/,0/'])
+    expect(seek).toHaveBeenCalledTimes(seekCount)
+    now += 1000
+  }
 })
 
 it('ends the idlest read once long reads pin too much memory, and counts shared memory once', async () => {
