@@ -1,20 +1,24 @@
 // Tests that transactions which only read stay out of the log, and answer as the log would.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { type ApiFixture, startApiFixture } from '../api/api-fixture.ts'
 import { secrets } from '../support/bootstrap.ts'
 
 const stores = ['default', 'carts']
 
-async function transact(fixture: ApiFixture, lists: readonly object[][], headers = {}) {
+async function transact(
+  fixture: ApiFixture,
+  lists: readonly object[][],
+  { headers = {}, query = '', token = secrets.admin as string, expectedStatus = 200 } = {},
+) {
   const body = JSON.stringify(Object.fromEntries(['if', 'then', 'else'].map((name, at) => [name, lists[at]])))
-  const { status, json } = await fixture.as('POST', '/v1/transactions', {
+  const { status, json } = await fixture.as('POST', `/v1/transactions${query}`, {
     body,
-    token: secrets.admin,
+    token,
     headers: { 'content-type': 'application/json', ...headers },
   })
-  expect(status).toBe(200)
+  expect(status).toBe(expectedStatus)
   return json
 }
 
@@ -36,7 +40,9 @@ it('answers generated read-only transactions as the log does, without a log entr
     const { lastApplied } = fixture.node.state
     const outcome = await transact(fixture, lists)
     expect(fixture.node.state.lastApplied).toBe(lastApplied)
-    expect(outcome).toEqual(await transact(fixture, lists, { 'idempotency-key': `key-${round}` }))
+    expect(outcome).toEqual(
+      await transact(fixture, lists, { headers: { 'idempotency-key': `key-${round}` } }),
+    )
     expect(fixture.node.state.lastApplied).toBeGreaterThan(lastApplied)
   }
 })
@@ -56,4 +62,31 @@ it('reports the revision that it has read, although a write follows each of its 
   const outcome = await transact(fixture, [[{ store: 'carts', key: 'k', revision: first }], gets, gets])
   const revision = state.revision - 1
   expect(outcome).toMatchObject({ succeeded: false, revision, results: [{ revision }, { revision }] })
+})
+
+const get = (key: string) => ({ op: 'get', store: 'carts', key })
+const exists = (key: string) => ({ store: 'carts', key, exists: true })
+
+it('waits for a read barrier, which `maxStale` relaxes only without conditions', async () => {
+  const fixture = await startApiFixture()
+  using barrier = vi.spyOn(fixture.node, 'barrier')
+  await transact(fixture, [[], [get('k')]])
+  await transact(fixture, [[], [get('k')]], { query: '?maxStale=1s' })
+  await transact(fixture, [[exists('k')], [get('k')]], { query: '?maxStale=1s' })
+  const allowsStaleness = barrier.mock.calls.map(([options]) => Boolean(Reflect.get(options, 'staleness')))
+  expect(allowsStaleness).toEqual([false, true, false])
+})
+
+it('needs a grant for each condition, and for each key of both branches', async () => {
+  const fixture = await startApiFixture()
+  for (const deniedList of [0, 1, 2, undefined]) {
+    const lists = [exists, get, get].map((part, at) => [
+      part('tenant/ä'),
+      part(at === deniedList ? 'k' : 'tenant/ä2'),
+    ])
+    await transact(fixture, lists, {
+      token: secrets.tenant,
+      expectedStatus: deniedList === undefined ? 200 : 403,
+    })
+  }
 })

@@ -7,7 +7,15 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel, writeBufferSize } from '../../../src/store/apply/open.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
-import { bootstrapRecord, del, memory, set, TestStates } from '../../support/state-fixtures.ts'
+import {
+  bootstrapRecord,
+  del,
+  memory,
+  pausingClock,
+  set,
+  TestStates,
+  tokens,
+} from '../../support/state-fixtures.ts'
 
 const store = 'default'
 const noBatches = { flushEveryMs: 3_600_000, bootstrapRecord: { ...bootstrapRecord, commandVersion: 4 } }
@@ -126,4 +134,42 @@ it('an idle node removes the replaced tables that a reader has pinned, once the 
   await read.close()
   state.maintain({ isLow: false, freeBytes: 2 ** 40 })
   await eventually(() => expect(readdirSync(directory)).not.toContain(table))
+})
+
+it('a page whose client hangs up before its first row closes its iterator', async () => {
+  await using testStates = new TestStates()
+  const level = await memory()
+  const { state } = await testStates.open(level, noBatches)
+  using pinIterator = vi.spyOn(level, 'pinIterator')
+  const client = new AbortController()
+  const page = state.reads.list({ store, ...oneKey }, client)
+  client.abort(new Error('hung up'))
+  await expect(page).rejects.toThrow('hung up')
+  await expect(pinIterator.mock.results[0]?.value.nextv(1)).rejects.toThrow('not open')
+})
+
+it('a read across stores fails if a store is dropped while the read pauses', async () => {
+  await using testStates = new TestStates()
+  const { clock, blockNextPause } = pausingClock()
+  const machine = await testStates.open(await memory(), { ...noBatches, clock })
+  await machine.run(set('k', 'v', { store: 'sessions' }))
+  const pause = blockNextPause()
+  const keys = ['sessions', store].map((store) => ({ store, key: Buffer.from('k') }))
+  const read = machine.state.reads.getAcrossStores(keys, {})
+  const goOn = await pause
+  await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
+  goOn()
+  await expect(read).rejects.toMatchObject({ code: 'no-such-store' })
+})
+
+it('a listing fails if its store is dropped while the listing waits for a batch', async () => {
+  await using testStates = new TestStates()
+  const level = await memory()
+  const machine = await testStates.open(level, noBatches)
+  const batch = Promise.withResolvers<void>()
+  void level.lock.write(() => batch.promise)
+  const page = machine.state.reads.list({ store: 'sessions', ...oneKey })
+  await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
+  batch.resolve()
+  await expect(page).rejects.toMatchObject({ code: 'no-such-store' })
 })

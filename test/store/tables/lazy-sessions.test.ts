@@ -10,6 +10,7 @@ import {
   bootstrapRecord,
   type Machine,
   memory,
+  openSession,
   set,
   TestStates,
   tokens,
@@ -96,4 +97,14 @@ it('a token at its limit of sessions is refused until one expires, and the usage
   ])
   expect(machine.state.catalog.sessionUsage).toEqual({ sessions: 3, ratio: 1 })
   expect(await machine.runAt(start + sessionMs, third)).toMatchObject([written])
+})
+
+it('keeps no row of an expired session that `openSession` has opened, because 0.5.0 keeps none', async () => {
+  await using states = new TestStates()
+  const level = await memory()
+  const machine = await states.open(level, options)
+  await machine.runAt(start, openSession(1))
+  await machine.runAt(start + sessionMs, set('k', 'v'))
+  await machine.state.flush()
+  expect(await level.keys(tableRange('sessions')).all()).toEqual([])
 })
