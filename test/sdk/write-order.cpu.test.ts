@@ -348,6 +348,13 @@ describe('every kind of write in one batch (rule 18)', () => {
       await deleted
     }))
 
+  it('a large write that has waited for half of its timeout is not sent twice', () =>
+    withClient(async ({ store, faults, requests }) => {
+      faults.push(slow(2400), slow(1800))
+      await Promise.all([store.set('0', ''), delay(1).then(() => store.deleteMany(times(100, String)))])
+      expect(requests).toHaveLength(2)
+    }))
+
   it('a write that times out in the queue does not open a circuit breaker', () =>
     withClient(async ({ store }) => {
       const breaker = new CircuitBreaker(() => new Promise(() => {}))

@@ -89,7 +89,7 @@ export function refusalDeadline(
  */
 function allotAttemptTime(
   timing: AttemptTimingInputs,
-  { request, deadline, overdueAttemptCount }: Call,
+  { request, deadline, overdueAttemptCount, isOutcomeUnknown }: Call,
   endpoint: string,
   startedAt: number,
 ): Pick<AttemptPlan, 'headersTimeoutMs' | 'overdueAfterMs'> {
@@ -105,7 +105,12 @@ function allotAttemptTime(
   // asked. It gets at least 250 ms if that much remains. A write to the leader has a shorter limit, because a
   // leader that hangs or is cut off is soon replaced.
   const endpointLimitMs = maxAttemptMs(timing, request, endpoint) ?? remainingMs
-  const allottedMs = Math.min(remainingMs, Math.max(250, Math.min(remainingMs / 2, endpointLimitMs)))
+  // A large write gets half of its whole timeout, however long it was queued or refused. It has waited because of
+  // an overload, which a second copy would double.
+  const isOnlyCopyOfLargeWrite =
+    request.work?.type === 'large' && overdueAttemptCount === 0 && !isOutcomeUnknown
+  const halfMs = (isOnlyCopyOfLargeWrite ? timing.callTimeoutMs : remainingMs) / 2
+  const allottedMs = Math.min(remainingMs, Math.max(250, Math.min(halfMs, endpointLimitMs)))
   // If the client has only one endpoint, the first attempt gets all the remaining time. The endpoint may be a
   // single slow node, and then there is no other node to ask.
   const headersTimeoutMs = isOnlyEndpoint && overdueAttemptCount === 0 ? remainingMs : allottedMs
