@@ -305,6 +305,54 @@ describe('every kind of write in one batch (rule 18)', () => {
       ])
     }))
 
+  it('no refused write is retried if a later write has taken effect, even with other writes between them', () =>
+    withClient(async ({ store, faults }) => {
+      const refusal = { status: 429, code: 'overloaded' }
+      const results = [refusal, refusal, { status: 200, revision: 9, created: true, changed: true }]
+      faults.push(async () => Response.json({ results }))
+      const settled = await Promise.allSettled(times(3, (n) => store.set('k', `${n}`)))
+      expect(settled.map(({ status }) => status)).toEqual(['rejected', 'rejected', 'fulfilled'])
+    }))
+
+  it('a delete without a session waits for a set that a full disk refuses', () =>
+    withClient(
+      async ({ cluster, store, faults }) => {
+        await cluster.fillDisk('n1')
+        faults.push((pass) => pass().finally(() => cluster.heal()))
+        const writes = [
+          store.set('k', '', { idempotencyKey: 'a' }),
+          store.delete('k', { idempotencyKey: 'b' }),
+        ]
+        expect(await Promise.all(writes)).toMatchObject([{ created: true }, { deleted: true }])
+      },
+      { timeout: '1m' },
+    ))
+
+  it('a write is never sent with the secret of the write ahead of it', () =>
+    simulate({ nodes: 1 }, async (cluster) => {
+      const reader = await cluster
+        .client()
+        .mintToken({ name: 'reader', stores: [{ store: 'default', access: 'read' }] })
+      let secret = cluster.token
+      const store = cluster.client('app', { token: () => secret }).store('default')
+      const allowed = store.set('k', 'allowed', { idempotencyKey: 'a' })
+      secret = reader.secret
+      await expect(store.set('k', 'denied', { idempotencyKey: 'b' })).rejects.toMatchObject({
+        code: 'access-denied',
+      })
+      await allowed
+    }))
+
+  it('a write does not join the retry of a write of another session', () =>
+    withClient(async ({ store, faults }) => {
+      faults.push((pass) => delay(1000).then(() => lost(pass)), refused(410, 'session-expired'))
+      const first = store.increment('n')
+      await delay(50)
+      // The next number of the new session is the one that `first` has in the old session.
+      await store.set('other', '')
+      expect(await Promise.all([first, store.increment('n')])).toEqual([1n, 2n])
+    }))
+
   it('a batch ends at 4,000 operations or 4 MiB, and passes over aborted writes', () =>
     withClient(async ({ store, requests }) => {
       await Promise.all(times(5, () => store.deleteMany(times(1000, String))))

@@ -98,6 +98,40 @@ describe('commands that followers forward to the leader', () => {
     expect(forwarded.take(1000)).toEqual([batch(1, 3)])
   })
 
+  it.each(['if', 'then', 'else'])(
+    'holds back a write that follows a refused write only through the %s of a transaction (rule 16)',
+    (list) => {
+      const { forwarded, refusals, leading } = setUp()
+      const at = (key: string) => ({ store: 'default', key: Buffer.from(key) })
+      const parts = ['n', 'k'].map((key) => ({
+        ...at(key),
+        ...(list === 'if' ? { type: 'exists', exists: true } : { type: 'delete' }),
+      }))
+      const commands = [
+        encodeCommand({
+          type: 'set',
+          token: 't',
+          ...at('n'),
+          value: Buffer.of(),
+          contentType: 'text/plain',
+          conditions: [],
+        }),
+        // biome-ignore lint/suspicious/noThenProperty: the log's name for it; a command is never awaited.
+        encodeCommand({ type: 'transaction', token: 't', if: [], then: [], else: [], [list]: parts }),
+        bytes,
+      ].map((bytes, index) => ({ number: index + 1, bytes }))
+      forwarded.receive(
+        'b',
+        { attempt: 1, batch: { ...batch(), commands } },
+        { ...leading, maxCommandVersion: 11, areDisksFull: true },
+      )
+      expect(refusals).toEqual([
+        ['b', 1, [1], 'storage-full'],
+        ['b', 1, [2, 3], 'no-leader'],
+      ])
+    },
+  )
+
   it('refuses a forwarded command that cannot be decoded, because it would stop every node', () => {
     const { refusals, add } = setUp()
     add('b', { ...batch(1), commands: [{ number: 1, bytes: Buffer.from('garbage') }] })

@@ -45,6 +45,19 @@ it("a write's session header acknowledges the highest sequence number up to whic
   expect((await session.take(deadlineIn())).header()[1]).toBe('s1; seq=4; acked=3')
 })
 
+it('opens at most four sessions for slow writes, and returns to a session that is free again', async () => {
+  const { session, opened } = sessions()
+  const slowWrites: (WriteId | undefined)[] = []
+  while (slowWrites.length < 4) {
+    const [slowWrite, ...others] = await take(session, 1024)
+    for (const other of others) other.markWriteEnded()
+    slowWrites.push(slowWrite)
+  }
+  expect([session.tryTake(performance.now()), opened()]).toEqual([undefined, 4])
+  slowWrites[1]?.markWriteEnded()
+  expect(session.tryTake(performance.now())?.header()[1]).toBe('s2; seq=1025; acked=1024')
+})
+
 it('allows 1,024 writes in flight, and starts further writes in order as earlier writes end', async () => {
   const { session } = sessions()
   const open = await take(session, 1024)

@@ -83,6 +83,13 @@ it('a client whose timeout has only a few round trips sends a burst at once', ()
     expect(new Set(await burst(store, 40))).toEqual(new Set(['done']))
   }))
 
+it('large values fill the window too', () =>
+  withServer({ keysPerMs: 10, roundTripMs: 100 }, async (store) => {
+    const value = new Uint8Array(2 ** 20)
+    const sets = Array.from({ length: 20 }, (_, key) => store.set(`${key}`, value))
+    expect(await durationOf(Promise.all(sets))).toBeGreaterThan(150)
+  }))
+
 it('a small write does not wait behind a burst, and an aborted burst frees its room and its keys', () =>
   withServer({ keysPerMs: 10, roundTripMs: 1 }, async (store) => {
     const ends = burst(store, 60, AbortSignal.timeout(100))
