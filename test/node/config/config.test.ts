@@ -55,6 +55,10 @@ describe('a valid configuration', () => {
     expect(load(minimalConfig(more)).newKeys).toEqual([])
   })
 
+  test('lists a duration with a fraction as new, because the previous release refuses it', () => {
+    expect(load(minimalConfig('raft: { election: 1.5s }\n')).newKeys).toEqual(['raft.election'])
+  })
+
   test('fills in all defaults for a minimal configuration file', () => {
     expect(load(minimalConfig())).toEqual({
       path,
