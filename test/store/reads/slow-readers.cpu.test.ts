@@ -182,7 +182,6 @@ async function openSmallLevel(Level: typeof LevelOnDisk, directory: string): Pro
 
 /** An older value returns only rarely. Its precondition is common: a key's versions in two tables of a level. */
 async function checkTables(directory: string): Promise<void> {
-  if (process.env['TRIVET_ONLY_VALUES'] !== undefined) return
   const splitKeys = await keysSplitAcrossTables(directory).catch((error) => {
     // LevelDB is appending to its MANIFEST.
     if (error instanceof LevelFormatError) return []
