@@ -84,8 +84,9 @@ describe('clients that retry ordered batches', () => {
         clients: 1,
         retryingClients: { session: 0, key: 0 },
         thinkTimeMs: 20,
-        faultPhaseMs: 3000,
-        betweenFaultsMs: 200,
+        faultPhaseMs: 6000,
+        delay: { min: 5, max: 15 },
+      betweenFaultsMs: 120,
         answersAfterHealing: 20,
         upgradeAfter: seed % 2 === 0 ? 0.7 : undefined,
       })

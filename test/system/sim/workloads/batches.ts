@@ -102,7 +102,7 @@ export class BatchClients {
     const cluster = this.#cluster
     const random = this.#random
     await cluster.world.sleep(1 + 20 * random.next())
-    const wait = { deadline: cluster.world.now + random.pick([15, 100, 600]), isOrdered: true }
+    const wait = { deadline: cluster.world.now + random.pick([15, 100, 2000, 2000]), isOrdered: true }
     try {
       return await cluster.within(random.pick(cluster.ids), (node) => node.executeMany(commands, wait))
     } catch (error) {
