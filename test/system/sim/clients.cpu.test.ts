@@ -52,9 +52,9 @@ function seeds(count: number): readonly number[] {
 }
 
 /** Runs a seed, and expects that no invariant is violated and that the checker can decide the history. */
-async function passing(seed: number, plan: Focus['plan']): Promise<Report['counts']> {
+async function passing(seed: number, plan: Focus['plan'], only = faults): Promise<Report['counts']> {
   const { violation, lastLines, counts } = await runSeed(seed, {
-    focus: { faults, plan: { ...busy, ...plan } },
+    focus: { faults: only, plan: { ...busy, ...plan } },
   })
   expect(violation, lastLines.join('\n')).toBeUndefined()
   expect(counts.get(unjudged)).toBeUndefined()
@@ -79,17 +79,20 @@ describe('clients that retry ordered batches', () => {
   it.each(seeds(4))(
     'writes of every kind take effect once and in order (seed %i) (rule 16)',
     async (seed) => {
-      const counts = await passing(900 + seed, {
+      // These faults make nodes send batches again, and leave the cluster a leader for most of the time.
+      const only = seed % 4 === 0 ? faults : ['transfer', 'break connection', 'depose', 'heal links']
+      const plan = {
         batches: true,
         clients: 1,
         retryingClients: { session: 0, key: 0 },
         thinkTimeMs: 20,
         faultPhaseMs: 6000,
         delay: { min: 5, max: 15 },
-      betweenFaultsMs: 120,
+        betweenFaultsMs: 120,
         answersAfterHealing: 20,
         upgradeAfter: seed % 2 === 0 ? 0.7 : undefined,
-      })
+      }
+      const counts = await passing(900 + seed, plan, only)
       expect(counts.get('replayed writes of batches')).toBeGreaterThan(0)
     },
   )
