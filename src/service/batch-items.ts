@@ -52,7 +52,7 @@ export type BatchItem = {
 type Fields = Readonly<Record<string, unknown>>
 
 /** The most operations and conditions in a batch, including those of its transactions. */
-const maxPartsOfBatch = 4 * operationLimits.operations
+export const maxPartsOfBatch = 4 * operationLimits.operations
 
 const transactionLists = ['if', 'then', 'else']
 const transactionFields = new Set(['op', ...transactionLists, ...writeIdFields])

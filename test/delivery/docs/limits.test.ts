@@ -6,6 +6,7 @@ import { expect, it } from 'vitest'
 import { maxMembers, maxReadReplicas } from '../../../src/node/model/membership.ts'
 import { loginLimits } from '../../../src/protocol/login.ts'
 import { maxWatchRanges, operationLimits, pageLimits, timeouts } from '../../../src/protocol/rest.ts'
+import { maxPartsOfBatch } from '../../../src/service/batch-items.ts'
 import { maxKeyBytes, maxScriptKeys, maxTtlMs, maxValueBytes } from '../../../src/store/model/bounds.ts'
 import { formatLimits as limits } from '../../../src/store/model/limits.ts'
 import { maxNameLength } from '../../../src/store/model/names.ts'
@@ -80,6 +81,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
     value: [constant('node/config/config.ts', 'valueBytes'), maxValueBytes],
     'content type': [constant('service/input/media-type.ts', 'maxLength')],
     TTL: [maxTtlMs],
+    'in a batch with its transactions': [maxPartsOfBatch],
     'operations in a batch or transaction': [limits.operations],
     'body of a request': [operationLimits.bodyBytes],
     'fields in a body': [bodyLimit('maxFieldsAndItems')],
