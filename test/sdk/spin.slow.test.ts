@@ -260,7 +260,8 @@ describe('wasi:keyvalue on the same stores', () => {
       cursor = page.cursor
     } while (cursor !== undefined)
     expect(found).toEqual(names)
-    for (const forged of ['b', 'bm90IG91cnM', '']) {
+    expect((await list('&cursor=')).keys).toEqual((await list('')).keys)
+    for (const forged of ['b', 'bm90IG91cnM']) {
       await expect(list(`&cursor=${forged}`)).rejects.toThrow('invalid-cursor')
     }
   })
