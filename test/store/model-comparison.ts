@@ -175,4 +175,6 @@ export async function expectMatchesModel(state: StateMachine, model: Model, step
     const keys = [...page.items.map(({ key }) => key), Buffer.from('absent')]
     expectSame(await state.reads.getAll(store, keys), [...page.items, undefined], `each record of ${name}`)
   }
+  // Callers go on to verify the rows in LevelDB, and no read flushes them.
+  await state.flush()
 }

@@ -196,9 +196,8 @@ class Comparison {
     const { member, recorded } = this.#options
     const { state } = member
     const found = await resultOf(() => concurrentReads[recorded.concurrentRead](state))
-    // A listing may see a part of an entry. `listings.ts` checks those pages.
-    if (from < to && (recorded.concurrentRead === 'listing' || recorded.concurrentRead === 'last keys'))
-      return
+    // A listing may see a part of an entry. `listings.ts` checks those pages and streams.
+    if (from < to && recorded.concurrentRead !== 'backup') return
     const allowed = recorded.observations.slice(from, to + 1).map(({ concurrentRead }) => concurrentRead)
     // A read may also fail with `no-such-store`, because a restore can replace the store during the read.
     const applied = recorded.observations

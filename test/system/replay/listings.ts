@@ -5,8 +5,9 @@ import assert from 'node:assert/strict'
 import type { Entry } from '../../../src/raft/types.ts'
 import type { ChangeEvent } from '../../../src/store/model/change.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
-import type { ItemOrMetadata } from '../../../src/store/model/items.ts'
+import type { Item, ItemOrMetadata } from '../../../src/store/model/items.ts'
 import type { Namespace } from '../../../src/store/model/namespaces.ts'
+import type { KeyRange } from '../../../src/store/model/reads.ts'
 import { StateMachine } from '../../../src/store/state-machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { memory } from '../../support/state-fixtures.ts'
@@ -105,6 +106,16 @@ async function observationsOf(cluster: Cluster, log: readonly Entry[]): Promise<
   return observations
 }
 
+/** Reads a stream in small pages, between which apply goes on. */
+async function readStream(
+  state: StateMachine,
+  range: KeyRange,
+): Promise<{ revision: number; items: Item[] }> {
+  const read = await state.reads.openRead([range], { ...size, limit: 3 })
+  const pages = await Array.fromAsync(read.pages()).finally(() => read.close())
+  return { revision: read.revision, items: pages.flat() }
+}
+
 /** Checks one listing of a random store. Returns whether the page's revision lies within an entry. */
 async function checkPage(
   state: StateMachine,
@@ -116,7 +127,10 @@ async function checkPage(
   const from = state.lastApplied
   const startRevision = state.revision
   const reverse = random.happens(0.5)
-  const page = await state.reads.list({ store, ...size, reverse }).catch((error: Error) => {
+  const listing = random.happens(0.5)
+    ? readStream(state, { store, reverse })
+    : state.reads.list({ store, ...size, reverse })
+  const page = await listing.catch((error: Error) => {
     if (state.catalog.store(store)?.number === number) throw error
   })
   if (page === undefined || number === undefined) return false

@@ -48,7 +48,7 @@ export async function resultOf(read: () => Promise<unknown>): Promise<string> {
   }
 }
 
-/** Reads that run while entries are applied. Only the listings may see a part of an entry. */
+/** Reads that run while entries are applied. All but the backup may see a part of an entry. */
 export const concurrentReads = {
   listing: (state: StateMachine) => state.reads.list({ store: 'default', ...size }),
   'last keys': (state: StateMachine) =>
