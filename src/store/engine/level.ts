@@ -53,7 +53,7 @@ export type PageIterator = Pick<RowIterator, 'nextv' | 'close'>
 export type PinnedIterator = PageIterator & {
   /** Continues at this key, inclusive. Reads the disk on the event loop, as `getSync` does. */
   seek(key: Uint8Array): void
-  /** Whether a recent seek was slow, so that the caller should skip rows with `nextv` for now. */
+  /** Whether a recent seek was slow, so that the caller should skip rows with `nextv` instead. */
   prefersThreadPool?(): boolean
 }
 
