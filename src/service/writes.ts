@@ -17,9 +17,6 @@ import type { RangeDeleteLimit } from './range-limit.ts'
 import { type CommandSender, requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
 
-/** A session's id is as old as the state that it is made from. So a node that lags far makes no ids. */
-const sessionIdStaleness = { maxMs: 10_000, seenIndex: 0, seenRevision: 0 }
-
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
   readonly operation: KeyWrite<Type>
   readonly conditions?: readonly Condition[] | undefined
@@ -146,11 +143,10 @@ export class Writes extends ServicePart {
     permit: Permit,
   ): Promise<{ readonly session: string; readonly reply?: Reply<'sessionOpened'> }> {
     requireRole(permit.token, 'data')
-    const { state, leader } = this.node
+    const { state } = this.node
     if (supports(state.versionInForce, 'lazySessions')) {
-      // A node without a leader must refuse now, while the client still knows that its write has no effect.
-      const staleness = leader === undefined ? undefined : sessionIdStaleness
-      const { token } = await this.auth.authorize({ ...permit, mode: 'read', staleness })
+      // No command checks this token, so only a barrier can show that it was revoked.
+      const { token } = await this.auth.reauthorizeAfterBarrier(permit)
       const scope = { clusterId: state.clusterId, identity: identityOf(token) }
       return { session: lazySessionId(scope, state.lastApplied, randomBytes(sessionIdRandomBytes)) }
     }

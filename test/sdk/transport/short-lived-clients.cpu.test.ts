@@ -40,3 +40,24 @@ it('a first write counts once if its response is lost, and a proxy delivers copi
     expect(await (await sendCopy?.())?.text()).toContain('session-expired')
     expect(await client.store('default').increment('visits')).toBe(2n)
   }))
+
+it('a revoked token gets no session from a follower that has not heard of the revocation yet (rule 20)', () =>
+  simulate({ seed: 1 }, async (cluster) => {
+    const leaderIndex = cluster.nodes.indexOf(await cluster.leader())
+    const followerIndex = (leaderIndex + 1) % cluster.nodes.length
+    const endpoints = cluster.endpoints.slice(leaderIndex, leaderIndex + 1)
+    await using admin = connect({ endpoints, token: cluster.token, discover: false })
+    const { secret } = await admin.mintToken({ name: 'shop', stores: ['default'] })
+    const request = { method: 'POST', headers: { authorization: `Bearer ${secret}` } }
+    const openSession = () => fetch(`${cluster.endpoints[followerIndex]}/v1/sessions`, request)
+    expect((await openSession()).status).toBe(201)
+    cluster.partition(
+      cluster.nodes.toSpliced(followerIndex, 1),
+      cluster.nodes.slice(followerIndex, followerIndex + 1),
+    )
+    await admin.revokeToken('shop')
+    const response = openSession()
+    await cluster.advance('50ms')
+    cluster.heal()
+    expect((await response).status).toBe(401)
+  }))
