@@ -90,8 +90,8 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
     const subject = trivetSubject(await byRole(cluster, clients, connect))
     const remove = async (prefix: string): Promise<void> => {
       const { deleted } = await (clients[0] ?? assert.fail('no client')).store.deleteRange({ prefix })
-      // The leader begins to remove the rows of a large range up to a second later. Until then the nodes only seem idle.
-      if (deleted > formatLimits.smallRangeKeys) await delay(1050)
+      // The leader begins to remove the rows of a large range up to two seconds later. Until then the nodes only seem idle.
+      if (deleted > formatLimits.smallRangeKeys) await delay(2050)
     }
     return { ...subject, remove }
   }

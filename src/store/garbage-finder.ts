@@ -61,6 +61,11 @@ export class GarbageFinder {
     return this.#options.appliedState.changes.nextExpiry.takeWriteCount()
   }
 
+  /** The number of records that were written since the state was opened. */
+  get writtenKeyCount(): number {
+    return this.#options.appliedState.changes.writtenKeyCount
+  }
+
   /** Whether an entry with this log time would end a lease. */
   hasExpiredLease(time: number): boolean {
     return this.#options.appliedState.leases.hasExpiredLease(time)

@@ -7,6 +7,7 @@
 // neither a log entry nor a quorum.
 
 import type { Clock } from '../runtime/clock.ts'
+import { CleanupDelay } from './cleanup-delay.ts'
 import type { DeadRowTracker } from './engine/dead-rows.ts'
 import type { LevelTables, StateLevel } from './engine/level.ts'
 import type { StateWriter } from './engine/writer.ts'
@@ -29,7 +30,7 @@ type MaintenanceOptions = {
   readonly appliedState: {
     readonly logTime: number
     readonly revision: number
-    readonly changes: { readonly deadRows: DeadRowTracker }
+    readonly changes: { readonly deadRows: DeadRowTracker; readonly writtenKeyCount: number }
     readonly histories: { readonly deadRows: DeadRowTracker }
   }
   readonly clock: Clock
@@ -101,6 +102,7 @@ export class StateMaintenance {
   /** The revision and monotonic time at the start of the last round. */
   #lastRound: { readonly revision: number; readonly monotonicMs: number }
   #roundIntervalMs: number = roundInterval.minMs
+  readonly #delay = new CleanupDelay()
   #lastLowSpaceAlarmAt = Number.NEGATIVE_INFINITY
   #hasSpaceToCompact = true
   #hasCompactedWholeDatabase = false
@@ -237,7 +239,9 @@ export class StateMaintenance {
 
   #beginRoundIfDue(now: number): { readonly isLoadHeavy: boolean } | undefined {
     const { revision, monotonicMs } = this.#lastRound
-    if (now - monotonicMs < this.#roundIntervalMs || this.#runningCompaction !== undefined) return undefined
+    const { writtenKeyCount } = this.#options.appliedState.changes
+    const isDue = now - monotonicMs >= this.#roundIntervalMs && this.#runningCompaction === undefined
+    if (!this.#delay.mayRun({ isDue, writtenKeyCount, now })) return undefined
     this.#lastRound = { revision: this.#options.appliedState.revision, monotonicMs: now }
     const revisionsPerSecond = (1000 * (this.#lastRound.revision - revision)) / (now - monotonicMs)
     return { isLoadHeavy: revisionsPerSecond >= heavyLoadRevisionsPerSecond }

@@ -5,6 +5,7 @@
 // the log as it can apply during one commit, so that the round trip between the nodes does not slow the
 // removal.
 
+import { CleanupDelay } from '../../store/cleanup-delay.ts'
 import type { Command } from '../../store/model/commands.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { ClusterView } from '../health/cluster-view.ts'
@@ -17,7 +18,7 @@ type DeletedRowCollectorOptions = LeaderTaskOptions<CommandResult> & {
       | {
           readonly garbage: Pick<
             StateMachine['garbage'],
-            'tombstoneCount' | 'droppedStoreNumbers' | 'awaitBacklogCapacity'
+            'tombstoneCount' | 'droppedStoreNumbers' | 'awaitBacklogCapacity' | 'writtenKeyCount'
           >
         }
       | undefined
@@ -37,14 +38,19 @@ const maxPendingRemovalCommands = 32
 /** The longest pause between two commands that remove deleted rows while a member lags, in milliseconds. */
 const maxThrottleMs = 500
 
+/** With more tombstones, the removal waits for no burst of writes, because range deletes would soon wait for it. */
+const maxDelayedTombstones = 4
+
 export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> {
+  readonly #delay = new CleanupDelay()
+
   protected failureMessage(): string {
     return 'could not remove deleted rows yet'
   }
 
   /**
-   * Proposes commands that each remove some deleted rows, until no such rows are left. A command that finds
-   * no rows changes nothing, so a few extra commands do no harm.
+   * Proposes commands that each remove some deleted rows, until no such rows are left or a burst of writes
+   * begins. A command that finds no rows changes nothing, so a few extra commands do no harm.
    */
   protected async runRound(): Promise<void> {
     const pendingRemovals: Promise<CommandResult>[] = []
@@ -52,10 +58,11 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
     // it, because that commit has also waited for other writes.
     let fastestCommitMs = Number.POSITIVE_INFINITY
     let maxPendingRemovals = 1
+    let mayPropose = true
     for (;;) {
-      if (this.#nextRemovalCommand() !== undefined)
-        await this.options.replica.machine?.garbage.awaitBacklogCapacity()
-      const removalCommand = this.#nextRemovalCommand()
+      mayPropose &&= this.#mayRemoveRows()
+      if (mayPropose) await this.options.replica.machine?.garbage.awaitBacklogCapacity()
+      const removalCommand = mayPropose ? this.#nextRemovalCommand() : undefined
       while (removalCommand !== undefined && pendingRemovals.length < maxPendingRemovals) {
         const removalResult = this.propose(removalCommand)
         removalResult.catch(() => 'it is awaited below, unless an earlier step has ended the round')
@@ -70,6 +77,14 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
       )
       await this.#throttle(result, maxPendingRemovals)
     }
+  }
+
+  #mayRemoveRows(): boolean {
+    const { replica, clock } = this.options
+    const { writtenKeyCount = 0, tombstoneCount = 0 } = replica.machine?.garbage ?? {}
+    const isDue = this.#nextRemovalCommand() !== undefined
+    const mayRun = this.#delay.mayRun({ isDue, writtenKeyCount, now: clock.monotonic() })
+    return mayRun || (isDue && tombstoneCount > maxDelayedTombstones)
   }
 
   /**

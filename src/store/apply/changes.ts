@@ -113,6 +113,8 @@ export function* prepareChanges(changes: RevisionChanges): Generator<void, Prepa
 export class RecordChanges {
   readonly nextExpiry = new NextExpiryTracker()
   readonly deadRows = new DeadRowTracker()
+  /** The number of records that were written since the state was opened. */
+  writtenKeyCount = 0
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
   readonly #storedValues: StoredValues
@@ -328,7 +330,10 @@ export class RecordChanges {
     const isRecordedInHistory = isVisibleChange && histories.isRevisionRecorded(store, revision)
     this.#moveReplacedRecordToWatchLog(mutation)
     leases.updateAttachment(name, after)
-    if (after !== undefined) tombstones.recordWrite(name)
+    if (after !== undefined) {
+      tombstones.recordWrite(name)
+      this.writtenKeyCount += 1
+    }
     const renewedRow =
       before && after?.keepsPreviousValue
         ? this.#storedValues.deferRenewedRow(location, before, after)

@@ -25,6 +25,8 @@ class Leader {
   readonly proposed: Command['type'][] = []
   dropped: number[] = []
   mostInLog = 0
+  tombstones = 1
+  writtenKeyCount = 0
   /** How long the state needs to flush its backlog before the next steps, in milliseconds. */
   flushMs = 0
   /** Called when a command is applied. */
@@ -33,6 +35,12 @@ class Leader {
   #inLog = 0
   #busyUntil = 0
   readonly #commitMs: number
+  readonly #collector: DeletedRowCollector = new DeletedRowCollector({
+    replica: this,
+    clusterView: this.clusterView,
+    clock: { ...realClock, monotonic: () => performance.now(), sleep },
+    logger: pino({ level: 'silent' }),
+  })
 
   constructor({ steps, commitMs }: { readonly steps: number; readonly commitMs: number }) {
     this.#stepsLeft = steps
@@ -40,11 +48,19 @@ class Leader {
   }
 
   get machine() {
-    const tombstoneCount = this.#stepsLeft > 0 ? 1 : 0
+    const tombstoneCount = this.#stepsLeft > 0 ? this.tombstones : 0
     const awaitBacklogCapacity = async (): Promise<void> => {
       if (this.flushMs > 0) await sleep(this.flushMs)
     }
-    return { garbage: { tombstoneCount, droppedStoreNumbers: () => this.dropped, awaitBacklogCapacity } }
+    const { writtenKeyCount } = this
+    return {
+      garbage: {
+        tombstoneCount,
+        writtenKeyCount,
+        droppedStoreNumbers: () => this.dropped,
+        awaitBacklogCapacity,
+      },
+    }
   }
 
   async execute({ type }: Command): Promise<CommandResult> {
@@ -66,13 +82,7 @@ class Leader {
   /** Runs one round, and returns its duration in milliseconds. */
   async collect(): Promise<number> {
     const begunAt = performance.now()
-    const clock = { ...realClock, monotonic: () => performance.now(), sleep }
-    await new DeletedRowCollector({
-      replica: this,
-      clusterView: this.clusterView,
-      clock,
-      logger: pino({ level: 'silent' }),
-    }).tick()
+    await this.#collector.tick()
     return performance.now() - begunAt
   }
 }
@@ -165,5 +175,43 @@ it(
     const leader = new Leader({ steps: 0, commitMs: 100 })
     leader.dropped = Array(100).fill(7)
     expect(await leader.collect()).toBeLessThan(2 * 100 * applyMs)
+  }),
+)
+
+it.each([
+  { keysPerSecond: 999, tombstones: 1, seconds: 0 },
+  { keysPerSecond: 1000, tombstones: 4, seconds: 5 },
+  { keysPerSecond: 1000, tombstones: 5, seconds: 0 },
+])(
+  'lets $keysPerSecond writes a second delay the removal of $tombstones ranges by $seconds s',
+  ({ keysPerSecond, tombstones, seconds }) =>
+    inVirtualTime(async () => {
+      const leader = new Leader({ steps: 10, commitMs: 1 })
+      const write = () => {
+        leader.writtenKeyCount += keysPerSecond
+      }
+      leader.tombstones = tombstones
+      leader.onApplied = write
+      for (let second = 0; second <= seconds; second++) {
+        expect(leader.proposed).toEqual([])
+        write()
+        await leader.collect()
+        await sleep(1000)
+      }
+      expect(leader.proposed).toHaveLength(10)
+    })(),
+)
+
+it(
+  'interrupts the removal of deleted rows for a burst of writes, and continues in the next round',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 10, commitMs: 1 })
+    leader.onApplied = () => {
+      if (leader.proposed.length === 2) leader.writtenKeyCount += 1000
+    }
+    await leader.collect()
+    expect(leader.proposed).toHaveLength(2)
+    await leader.collect()
+    expect(leader.proposed).toHaveLength(10)
   }),
 )
