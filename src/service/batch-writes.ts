@@ -7,6 +7,7 @@ import type { Reservation } from '../budget/reservation.ts'
 import type { CommandResult, SettledResult } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
+import { teamOf } from '../store/model/identity.ts'
 import { RefusedKeys } from '../store/model/overlap.ts'
 import { type BatchItem, keysOfItem } from './batch-items.ts'
 import { type BatchIdempotency, type DataCommand, idempotencyInBatch } from './idempotency.ts'
@@ -159,11 +160,11 @@ export class BatchWrites {
   async #propose(checkedWrites: readonly CheckedWrite[], signal: AbortSignal | undefined): Promise<void> {
     const writes = checkedWrites.filter((write) => this.#acceptOrFail(write))
     if (writes.length === 0) return
-    const { deadline, trace } = this.#permit
+    const { deadline, trace, token } = this.#permit
     const keyCount = writes.reduce((sum, { command }) => sum + keyCountOf(command), 0)
     const results = await this.#service.writes.executeCommands(
       writes.map(({ command }) => command),
-      { deadline, signal, trace, keyCount, isOrdered: this.#options.isOrdered },
+      { deadline, signal, trace, keyCount, team: teamOf(token), isOrdered: this.#options.isOrdered },
     )
     writes.forEach((write, at) => {
       this.#respond(write, results[at])

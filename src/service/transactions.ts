@@ -7,6 +7,7 @@ import { readWithoutReserving } from '../budget/reserved-read.ts'
 import type { CommandResult } from '../node/node-api.ts'
 import type { Command, Operation, TransactionCondition } from '../store/model/commands.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
+import { teamOf } from '../store/model/identity.ts'
 import { valueSize } from '../store/model/items.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
@@ -197,6 +198,7 @@ export class Transactions extends ServicePart {
       deadline: permit.deadline,
       trace: permit.trace,
       keyCount: keyCountOf(command),
+      team: teamOf(permit.token),
     }
     const reservation = hasGets(command) ? options.openReservation?.() : undefined
     if (reservation === undefined)

@@ -6,7 +6,7 @@ import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
 import { supports } from '../store/model/features.ts'
-import { identityOf } from '../store/model/identity.ts'
+import { identityOf, teamOf } from '../store/model/identity.ts'
 import { lazySessionId, sessionIdRandomBytes } from '../store/model/session-id.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
 import { type DataCommand, type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
@@ -90,8 +90,8 @@ export class Writes extends ServicePart {
   }
 
   /** See `NodeApi.waitForBulkRoom`. */
-  waitForBulkRoom({ deadline, signal }: WaitOptions): Promise<void> {
-    return this.node.waitForBulkRoom({ deadline, signal })
+  waitForBulkRoom({ deadline, signal, token }: Permit): Promise<void> {
+    return this.node.waitForBulkRoom({ deadline, signal, team: teamOf(token) })
   }
 
   /** Proposes commands that this class or `Transactions.prepare` has built. */

@@ -244,8 +244,8 @@ export class NodeHost {
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),
           ),
-      bulkRoom: ({ epochDeadline }: DeadlineParam) =>
-        node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline) }),
+      bulkRoom: ({ epochDeadline, team }: DeadlineParam & Pick<WaitOptions, 'team'>) =>
+        node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline), team }),
       revision: async (
         { epochDeadline, revision, ...target }: DeadlineParam & ReadTarget & { revision: number },
         id: number,

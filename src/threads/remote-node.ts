@@ -255,7 +255,7 @@ export class RemoteNode implements NodeApi {
    */
   executeMany(
     commands: readonly Command[],
-    { deadline, signal, trace, isOrdered, keyCount }: WaitOptions,
+    { deadline, signal, trace, isOrdered, keyCount, team }: WaitOptions,
   ): Promise<readonly SettledResult<CommandResult>[]> {
     const encodedCommands = encodeEach(commands, this.commandVersion).map((bytes) =>
       bytes instanceof Uint8Array ? bytes : errorMessageOf(bytes),
@@ -266,6 +266,7 @@ export class RemoteNode implements NodeApi {
       trace,
       isOrdered,
       keyCount,
+      team,
     }
     return this.#nodeThread.call('execute', params, signal).then((message) => {
       if (message.totalItemCount === undefined) return resultsOf(message)
@@ -274,8 +275,8 @@ export class RemoteNode implements NodeApi {
     })
   }
 
-  waitForBulkRoom({ deadline, signal }: WaitOptions): Promise<void> {
-    return this.#nodeThread.call('bulkRoom', { epochDeadline: epochTimeOf(deadline) }, signal)
+  waitForBulkRoom({ deadline, signal, team }: WaitOptions): Promise<void> {
+    return this.#nodeThread.call('bulkRoom', { epochDeadline: epochTimeOf(deadline), team }, signal)
   }
 
   addEvaluator(evaluator: ScriptEvaluationStarter): () => void {

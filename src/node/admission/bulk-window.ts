@@ -21,6 +21,7 @@ type BulkWindowOptions = {
 
 type WaitingCall = {
   readonly bytes: number
+  readonly wait: WaitOptions
   /** Called in the call's turn, so that the window counts its keys before the next call is considered. */
   readonly start: (() => Promise<CommandResults>) | undefined
   readonly waiter: Waiter<CommandResults | TrivetError>
@@ -38,6 +39,12 @@ const minBulkKeys = 50
 const minWindowKeys = 5000
 const windowMs = 500
 
+/**
+ * A team with fewer keys than this in the window and its queue overtakes the other teams' floods. Such calls may
+ * fill the window up to twice its size.
+ */
+const guaranteedKeysPerTeam = 1000
+
 /** A call waits for at most this fraction of its time. */
 const maxWaitFraction = 0.8
 
@@ -50,6 +57,8 @@ export class BulkWindow {
   /** The requests that are not decoded yet. They have no `start`. */
   readonly #waitingRequests = new Set<WaitingCall>()
   readonly #deadlines = new EarliestDeadline()
+  /** The waiting and proposed keys of each team that has any. */
+  readonly #keysByTeam = new Map<string | undefined, number>()
   #waitingBytes = 0
   #proposedKeys = 0
   /** The applied keys. The count fades over `windowMs`, but not while no keys are proposed. */
@@ -66,8 +75,10 @@ export class BulkWindow {
     return this.#waitingCalls.size + this.#waitingRequests.size
   }
 
-  mustWait({ keyCount = 0 }: WaitOptions): boolean {
-    return keyCount >= minBulkKeys && (this.#waitingCalls.size > 0 || this.#isFull)
+  mustWait({ keyCount = 0, team }: WaitOptions): boolean {
+    return (
+      keyCount >= minBulkKeys && (this.#waitingCalls.size > 0 || this.#isFull) && !this.#mayOvertake(team)
+    )
   }
 
   /** Calls `propose` when the window has room, and settles with its results. Or refuses all commands. */
@@ -79,14 +90,14 @@ export class BulkWindow {
     const { keyCount = 0 } = wait
     if (keyCount < minBulkKeys) return propose()
     if (!this.mustWait(wait)) {
-      const proposal = this.#start(keyCount, propose)
+      const proposal = this.#start(wait, propose)
       this.#advance()
       return proposal
     }
     let bytes = 0
     for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
-    return this.#wait(this.#waitingCalls, wait, bytes, () => this.#start(keyCount, propose)).then(
-      (results) => (results instanceof TrivetError ? failAll(commands, results) : results),
+    return this.#wait(this.#waitingCalls, wait, bytes, () => this.#start(wait, propose)).then((results) =>
+      results instanceof TrivetError ? failAll(commands, results) : results,
     )
   }
 
@@ -94,8 +105,14 @@ export class BulkWindow {
   async waitForRoom(wait: WaitOptions): Promise<void> {
     // Each arrival lets one request go, so that the ticks do not limit the rate of requests with few keys.
     this.#advance()
-    if (this.waitingCount === 0 && !this.#isFull) return
-    const refusal = await this.#wait(this.#waitingRequests, wait, 0, undefined)
+    if ((this.waitingCount === 0 && !this.#isFull) || this.#mayOvertake(wait.team)) return
+    // The request counts as large, so that no later request of its team overtakes it.
+    const refusal = await this.#wait(
+      this.#waitingRequests,
+      { ...wait, keyCount: guaranteedKeysPerTeam },
+      0,
+      undefined,
+    )
     if (refusal instanceof TrivetError) throw refusal
   }
 
@@ -130,9 +147,10 @@ export class BulkWindow {
     )
       return Promise.resolve(overloadedError())
     const waiter: WaitingCall['waiter'] = new Waiter(wait, () => this.#remove(call))
-    const call = { bytes, start, waiter, arrivedAt, refuseAt: arrivedAt + maxWaitMs }
+    const call = { bytes, wait, start, waiter, arrivedAt, refuseAt: arrivedAt + maxWaitMs }
     if (waiter.isSettled) return waiter.promise
     queue.add(call)
+    this.#countTeamKeys(wait, 1)
     this.#waitingBytes += bytes
     this.#deadlines.add(call.refuseAt)
     return waiter.promise
@@ -142,12 +160,28 @@ export class BulkWindow {
     return this.#proposedKeys >= minWindowKeys + this.#recentKeys
   }
 
-  #start(keyCount: number, propose: () => Promise<CommandResults>): Promise<CommandResults> {
+  #mayOvertake(team: string | undefined): boolean {
+    return (
+      (this.#keysByTeam.get(team) ?? 0) < guaranteedKeysPerTeam &&
+      this.#proposedKeys < 2 * (minWindowKeys + this.#recentKeys)
+    )
+  }
+
+  #countTeamKeys({ team, keyCount = 0 }: WaitOptions, sign: 1 | -1): void {
+    const keys = (this.#keysByTeam.get(team) ?? 0) + sign * keyCount
+    if (keys === 0) this.#keysByTeam.delete(team)
+    else this.#keysByTeam.set(team, keys)
+  }
+
+  #start(wait: WaitOptions, propose: () => Promise<CommandResults>): Promise<CommandResults> {
+    const { keyCount = 0 } = wait
     const startedAt = this.#fade()
     this.#proposedKeys += keyCount
+    this.#countTeamKeys(wait, 1)
     const finish = (appliedKeys: number): void => {
       const now = this.#fade()
       this.#proposedKeys -= keyCount
+      this.#countTeamKeys(wait, -1)
       this.#recentKeys += appliedKeys
       if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
       this.#advance()
@@ -198,8 +232,9 @@ export class BulkWindow {
   }
 
   #remove(call: WaitingCall): void {
-    this.#waitingRequests.delete(call)
-    if (this.#waitingCalls.delete(call)) this.#waitingBytes -= call.bytes
+    if (!this.#waitingRequests.delete(call) && !this.#waitingCalls.delete(call)) return
+    this.#waitingBytes -= call.bytes
+    this.#countTeamKeys(call.wait, -1)
   }
 }
 

@@ -8,7 +8,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { forEachYielding, itemsPerStep } from '../../runtime/yielding.ts'
 import { maxScriptKeys } from '../../store/model/bounds.ts'
 import { supports } from '../../store/model/features.ts'
-import { usageNameOf } from '../../store/model/identity.ts'
+import { teamOf, usageNameOf } from '../../store/model/identity.ts'
 import { maxLockedKeys } from '../../store/model/key-locks.ts'
 import { checkAtomicKeys, checkKey } from '../limits.ts'
 import type { AuthorizationMode, Call, Permit } from '../permit.ts'
@@ -261,7 +261,12 @@ export class Scripts {
         isExclusive,
         request: encodedRequest,
       },
-      { deadline: Math.max(deadline, clock.monotonic() + minCommitTimeoutMs), trace, keyCount },
+      {
+        deadline: Math.max(deadline, clock.monotonic() + minCommitTimeoutMs),
+        trace,
+        keyCount,
+        team: teamOf(permit.token),
+      },
     )
     if (outcome.type === 'done')
       this.#lastDeclineByLeader = { leader: node.leader, retryAt: clock.monotonic() + leaderRetryDelayMs }

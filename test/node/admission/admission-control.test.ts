@@ -190,3 +190,25 @@ describe('the window for bulk writes', () => {
     expect(await last).toEqual(['shutting-down'])
   })
 })
+
+describe('a flood of bulk writes', () => {
+  it('holds up no team that has fewer than 1,000 keys under way', async () => {
+    const { control, proposed, inLog, execute, load } = setUp()
+    const write = (key: string) => execute([set(key, '')], { keyCount: 500, team: 'shop' })
+    void load(20, { team: 'import' })
+    await control.waitForBulkRoom({ deadline: 5000, team: 'shop' })
+    const first = write('a')
+    inLog.pop()?.(new TrivetError('no-leader', 'No leader'))
+    await first
+    for (const key of 'bcd') void write(key)
+    await nextTurn()
+    expect(proposed).toEqual([...'01234abc'])
+  })
+
+  it('from many teams fills at most twice the window', async () => {
+    const { proposed, load } = setUp()
+    for (let team = 0; team < 20; team++) void load(1, { team: `${team}` })
+    await nextTurn()
+    expect(proposed).toHaveLength(10)
+  })
+})
