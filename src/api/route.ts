@@ -16,6 +16,7 @@ import type { KeyStreams } from './http/key-streams.ts'
 import { reservationFor } from './http/request-reservation.ts'
 import type { WatchStreams } from './http/watch-streams.ts'
 import type { HandlerDependencies, KeyHandler } from './key-handler.ts'
+import type { PageHandler } from './page-handler.ts'
 import { NoQuery, StoreParams } from './schemas/keys.ts'
 import type { OpenApiOverrides } from './schemas/openapi.ts'
 
@@ -30,6 +31,7 @@ declare module 'fastify' {
 export type RouteContext = HandlerDependencies & {
   readonly keyHandler: KeyHandler
   readonly batchHandler: BatchHandler
+  readonly pageHandler: PageHandler
   readonly keyStreams: KeyStreams
   readonly watchStreams: WatchStreams
   readonly logger: Logger

@@ -38,6 +38,7 @@ import {
   type MattermostSettings,
 } from './mattermost/mattermost-api.ts'
 import { Metrics, type ProcessMetrics, type ServerCounters } from './metrics/metrics.ts'
+import { PageHandler } from './page-handler.ts'
 import type { RouteContext } from './route.ts'
 import { appRoutes } from './routes/apps.ts'
 import { auditRoutes } from './routes/audit.ts'
@@ -155,7 +156,9 @@ export class Api {
     const requestLog = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
     const responseContext = new ResponseContext({ status, log: requestLog, origins, metrics })
     const tryHandle = (message: AnyRequest, response: AnyResponse) =>
-      keyHandler.tryHandle(message, response) || batchHandler.tryHandle(message, response)
+      keyHandler.tryHandle(message, response) ||
+      batchHandler.tryHandle(message, response) ||
+      pageHandler.tryHandle(message, response)
     let listener: Listener | undefined
     const app = fastify({
       serverFactory: (handleWithFastify) => {
@@ -204,13 +207,14 @@ export class Api {
     }
     const keyHandler = new KeyHandler(handlerDependencies)
     const batchHandler = new BatchHandler(handlerDependencies)
+    const pageHandler = new PageHandler(handlerDependencies)
     const mattermost = new MattermostApi({
       ...handlerDependencies,
       connections,
       settings: mattermostSettings,
     })
     const keyStreams = new KeyStreams(handlerDependencies, options.keyStreamTimeLimits)
-    addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, keyStreams }, origins)
+    addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, pageHandler, keyStreams }, origins)
   }
 
   /** Resolves when all routes are registered. `createApi` already waits for this. */

@@ -1,5 +1,5 @@
 // The parser of the HTTP fast path. It reads the requests that make up nearly all traffic without
-// `node:http`: a GET or PUT of one key, or a batch, that arrives complete in one chunk.
+// `node:http`: a GET or PUT of one key, a page or a batch, that arrives complete in one chunk.
 //
 // This parser accepts only simple requests, by rules stricter than those of HTTP. Every other request goes to
 // `node:http`, unchanged and from its first byte, so a request means the same on both paths.

@@ -1,0 +1,121 @@
+// Serves one page of a listing without Fastify, because applications list a few keys as often as they get one.
+// `routes/ranges.ts` declares the route, and serves streams.
+
+import { jsonCost } from '../budget/costs.ts'
+import type { Static } from '../protocol/json-schema.ts'
+import type { KeyPage } from '../protocol/keys.ts'
+import { pageLimits } from '../protocol/rest.ts'
+import { type CursorQuery, decodeCursor, encodeCursor } from '../service/cursor.ts'
+import { boundsOf, delimitersOf, isPrefixItem, type KeyRangeBounds } from '../service/limits.ts'
+import type { Permit } from '../service/permit.ts'
+import type { KeyRange } from '../store/model/reads.ts'
+import { contentTypeByFormat } from './codec/operation-bodies.ts'
+import { parseQuery } from './codec/url.ts'
+import type { GateRule } from './gate.ts'
+import { DirectResponse } from './http/direct-response.ts'
+import type { AnyResponse } from './http/fast-connection.ts'
+import type { AnyRequest } from './http/fast-request.ts'
+import { acceptsNdjson, keyText, toListedKey } from './http/key-streams.ts'
+import { reservationFor } from './http/request-reservation.ts'
+import type { HandlerDependencies } from './key-handler.ts'
+import { type CountQuery, ListQuery } from './schemas/keys.ts'
+import { createQueryValidator } from './schemas/query.ts'
+
+type PageQuery = Static<typeof ListQuery>
+
+export const rangeReadRule: GateRule = {
+  requiredAccess: { access: 'read', mustCover: 'range' },
+  authorizationMode: 'read',
+  repeatableParameters: ['delimiter'],
+}
+
+/** The route's name in metrics and traces. */
+const route = '/v1/stores/{store}/keys'
+
+/** Other spellings, such as an escaped store name, are left to Fastify's router. */
+const plainUrlPattern = /^\/v1\/stores\/([\w.-]+)\/keys(?:\?([^#]*))?$/
+
+export class PageHandler {
+  readonly #deps: HandlerDependencies
+  readonly #validateQuery = createQueryValidator<PageQuery>(ListQuery)
+
+  constructor(deps: HandlerDependencies) {
+    this.#deps = deps
+  }
+
+  /** Handles the request and returns true if it asks for a page. Leaves any other request untouched. */
+  tryHandle(message: AnyRequest, response: AnyResponse): boolean {
+    const { method, url = '' } = message
+    const [, store, query = ''] = (method === 'GET' && plainUrlPattern.exec(url)) || []
+    if (store === undefined || acceptsNdjson(message)) return false
+    void this.#serve(
+      new DirectResponse(this.#deps.responseContext, { message, response, url, route }),
+      store,
+      query,
+    )
+    return true
+  }
+
+  /** Resolves when the response is written, and never rejects. */
+  async #serve(response: DirectResponse, store: string, queryText: string): Promise<void> {
+    const { gate } = this.#deps
+    const { message, url: target } = response
+    response.beginSpan()
+    try {
+      const traceparent = response.span?.traceparent
+      const request = {
+        method: 'GET',
+        target,
+        headers: message.headers,
+        query: parseQuery(queryText),
+        store,
+        message,
+        traceparent,
+      }
+      response.permit = await gate.authorize(request, rangeReadRule)
+      const query = this.#validateQuery(request.query)
+      const body = await this.readPage(response, await gate.applyReadPosition(response.permit, query), query)
+      const headerList = response.commonHeaders()
+      headerList.push('Cache-Control', 'no-store', 'content-type', contentTypeByFormat.json)
+      response.send(200, headerList, body)
+    } catch (thrown) {
+      response.sendError(thrown)
+    }
+  }
+
+  /** Returns a page as JSON. Its memory stays reserved until the response is sent. */
+  async readPage(response: DirectResponse, permit: Permit, query: PageQuery): Promise<Buffer> {
+    const { service } = this.#deps
+    const { prefix = '', start = '', end = '', reverse = false, cursor, values = false } = query
+    const { limit = pageLimits.defaultKeys, delimiter } = query
+    const range = rangeOf(query)
+    const { clusterId } = service.status
+    const { storeNumber } = permit
+    const cursorQuery: CursorQuery = { clusterId, storeNumber, prefix, start, end, reverse, delimiter }
+    const after = cursor === undefined ? undefined : decodeCursor(cursorQuery, cursor)
+    const reservation = reservationFor(service.budget.answers, response, permit)
+    const page = await service.reads.list(
+      permit,
+      { ...range, after, reverse, limit, maxBytes: pageLimits.bytes },
+      { values, reservation, costOf: jsonCost },
+    )
+    response.revision = page.revision
+    const lastItem = page.more ? page.items.at(-1) : undefined
+    const { keys = [], prefixes = [] } = Object.groupBy(page.items, (item) =>
+      isPrefixItem(item, range) ? 'prefixes' : 'keys',
+    )
+    const result: KeyPage = {
+      keys: keys.map((item) => toListedKey(item, values)),
+      ...(delimiter === undefined ? {} : { prefixes: prefixes.map(keyText) }),
+      ...(lastItem === undefined ? {} : { cursor: encodeCursor(cursorQuery, lastItem.key) }),
+      revision: page.revision,
+    }
+    const body = Buffer.from(JSON.stringify(result))
+    reservation.forceResize(body.length)
+    return body
+  }
+}
+
+export function rangeOf(query: Static<typeof CountQuery>): KeyRangeBounds & Pick<KeyRange, 'delimiters'> {
+  return { ...boundsOf(query), delimiters: delimitersOf(query.delimiter) }
+}

@@ -1,0 +1,41 @@
+// Compares the handler that serves pages without Fastify with Fastify's route, which gets escaped store names.
+
+import { expect, test } from 'vitest'
+import { secrets } from '../support/bootstrap.ts'
+import type { Answered, Asked } from '../support/http-client.ts'
+import { startApiFixture } from './api-fixture.ts'
+
+const origin = 'https://app.example.com'
+
+const requests: readonly (readonly [query: string, status: number, asked?: Asked])[] = [
+  ['', 200],
+  ['?', 200, { headers: { origin } }],
+  ['?prefix=a%2F&limit=1&values=true&reverse=true', 200],
+  ['?delimiter=/&delimiter=:', 200],
+  ['?consistency=stale&minRevision=1', 200],
+  ['?at=yesterday', 400],
+  ['?limit=0', 400],
+  ['?prefix=a&prefix=b', 400],
+  ['?prefix=%FF', 400],
+  ['?cursor=x', 400],
+  ['?unknown=1', 400],
+  ['', 400, { headers: { 'idempotency-key': 'once' } }],
+  ['?limit=1', 400, { headers: { accept: 'application/x-ndjson' } }],
+  ['?limit=0', 401, { token: undefined }],
+  ['?limit=0', 403, { token: secrets.monitor }],
+]
+
+function withoutIds({ status, headers: { date: _, 'trivet-request': __, ...headers }, text }: Answered) {
+  return { status, headers, text }
+}
+
+test('a page is the same with and without the router', async () => {
+  const { as } = await startApiFixture({ origins: [origin] })
+  for (const key of ['a/1', 'a/2', 'b:%C3%BC'])
+    await as('PUT', `/v1/stores/default/keys/${key}`, { body: key })
+  for (const [query, status, asked] of requests) {
+    const direct = withoutIds(await as('GET', `/v1/stores/default/keys${query}`, asked))
+    expect(direct.status, query).toBe(status)
+    expect(direct, query).toEqual(withoutIds(await as('GET', `/v1/stores/def%61ult/keys${query}`, asked)))
+  }
+})
