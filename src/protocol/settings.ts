@@ -17,6 +17,11 @@ export const MaxBytes = Type.Integer({
 
 export const MaxKeys = Type.Integer({ minimum: 1, description: 'The quota for the number of keys' })
 
+export const UserQuota = Type.Object(
+  { maxKeys: MaxKeys, maxBytes: MaxBytes },
+  { title: 'UserQuota', description: 'The quota of each user and bot of an app' },
+)
+
 export const settingsFields = {
   /** The default TTL of the keys, as a duration such as `1h`. */
   ttl: Type.Optional(Duration),

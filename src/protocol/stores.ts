@@ -1,7 +1,7 @@
 // The responses about stores and apps.
 
 import * as Type from './json-schema.ts'
-import { type SettingsDescription, settingsFields } from './settings.ts'
+import { type SettingsDescription, settingsFields, UserQuota } from './settings.ts'
 
 export const StoreDescription = Type.Object(
   {
@@ -61,6 +61,8 @@ const AppDescription = Type.Object(
     keys: Type.Integer({ minimum: 0 }),
     bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
     ...settingsFields,
+    /** The quota of each user and bot. */
+    userQuota: Type.Optional(UserQuota),
   },
   { title: 'AppDescription' },
 )
@@ -75,7 +77,7 @@ export const AppList = Type.Object(
 )
 
 export const AppUpdated = Type.Object(
-  { id: Type.String(), ...settingsFields },
+  { id: Type.String(), ...settingsFields, userQuota: Type.Optional(UserQuota) },
   { title: 'AppUpdated', description: 'The settings after the change' },
 )
 

@@ -83,7 +83,7 @@ export type {
   UpdatedToken,
 } from './rest/administration.ts'
 export type { AuditOptions, UsageOptions } from './rest/audit.ts'
-export type { StoreChanges, StoreSettings } from './rest/settings.ts'
+export type { AppChanges, StoreChanges, StoreSettings } from './rest/settings.ts'
 export type { Store } from './store.ts'
 export type { Duration, DurationText } from './support/duration.ts'
 export type { Transacted, Transaction, TransactOptions } from './transactions/transact.ts'

@@ -28,7 +28,13 @@ import {
   parseTokenUpdate,
   type TokenUpdate,
 } from './input/new-token.ts'
-import { describeSettings, parseChanges, parseSettings } from './input/settings.ts'
+import {
+  type AppPatch,
+  describeSettings,
+  parseAppChanges,
+  parseChanges,
+  parseSettings,
+} from './input/settings.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { invalid, type MessageOverrides, noSuchStore, requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
@@ -219,10 +225,10 @@ export class Admin extends ServicePart {
    * permit, because that client has no token yet. The caller must have verified the JWT.
    */
   logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoginResult> {
-    const { minter, name, grants, ttl, forget, share } = login
+    const { minter, name, grants, ttl, forget, share, quota } = login
     const secret = newSecret()
     return this.node.logIn(
-      { minter, name, grants, ttl, forget, share, secret, hash: hashSecret(secret) },
+      { minter, name, grants, ttl, forget, share, quota, secret, hash: hashSecret(secret) },
       wait,
     )
   }
@@ -266,9 +272,9 @@ export class Admin extends ServicePart {
     }))
   }
 
-  async updateApp(caller: CommandCaller, app: string, request: SettingsPatch): Promise<SettingsUpdateResult> {
+  async updateApp(caller: CommandCaller, app: string, request: AppPatch): Promise<SettingsUpdateResult> {
     requireRole(caller.permit.token, 'admin')
-    const changes = parseChanges(request)
+    const changes = parseAppChanges(request)
     const reply = await executeChange(this.node, caller, {
       command: { type: 'updateApp', app, changes },
       request: [app, changes],
@@ -436,10 +442,10 @@ export class Admin extends ServicePart {
    */
   #settingsAfterUpdate(namespace: Namespace, changes: SettingChanges): SettingsDescription {
     try {
-      return describeSettings(this.node.state.store(namespace) ?? pickSettings(changes))
+      return describeSettings(this.node.state.store(namespace) ?? changes)
     } catch (error) {
       if (requireTrivetError(error).code !== 'not-ready') throw error
-      return describeSettings(pickSettings(changes))
+      return describeSettings(changes)
     }
   }
 

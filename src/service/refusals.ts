@@ -154,7 +154,7 @@ export function resultTooLarge(index?: number): TrivetError {
 
 /** Returns the error for a command that the state machine has refused. */
 export function errorForRefusal(
-  { code, revision, limit, field, index }: Extract<Outcome, { type: 'refused' }>,
+  { code, revision, limit, field, index, used }: Extract<Outcome, { type: 'refused' }>,
   { token, store, key }: CommandSender,
   messages: MessageOverrides = {},
 ): TrivetError {
@@ -178,6 +178,11 @@ export function errorForRefusal(
     case 'no-such-lease':
       return noSuchLease(index)
     case 'quota-exceeded':
+      if (field === 'keys of a user' || field === 'bytes of a user') {
+        const unit = field === 'keys of a user' ? 'keys' : 'bytes'
+        const message = `The write would exceed this user's quota of ${limit} ${unit}, with ${used ?? `more than ${limit}`} in use: delete keys${unit === 'keys' ? '' : ', or shorten values'}`
+        return new TrivetError(code, message, { limit, field, actual: used })
+      }
       return errorWithMessage(quotaMessage(field, limit, { token, store }))
     case 'access-denied':
       if (field === 'lease') return foreignLeaseError(token, index)

@@ -8,6 +8,7 @@ import { appOf, namespaceOf, selfStoreName } from '../store/model/namespaces.ts'
 import { settingNames } from '../store/model/settings.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
 import type { Token } from '../store/model/tokens.ts'
+import { isSameQuota } from '../store/model/user-quota.ts'
 import { namespaceName, type ThreadMessage } from './thread-messages.ts'
 
 /** The most tokens of which a client thread keeps a copy. */
@@ -179,6 +180,7 @@ function isSameStatus(one: StoreStatus, other: StoreStatus): boolean {
     one.reach?.revision === other.reach?.revision &&
     one.reach?.bytes === other.reach?.bytes &&
     settingNames.every((name) => one[name] === other[name]) &&
+    isSameQuota(one.userQuota, other.userQuota) &&
     one.maxValueBytes === other.maxValueBytes
   )
 }

@@ -51,6 +51,12 @@ export const SettingsPatch = closedObject(
     historyBytes: optionalOrNull(HistoryBytes),
     maxBytes: optionalOrNull(MaxBytes),
     maxKeys: optionalOrNull(MaxKeys),
+    // Stores share this schema, because generated clients have its name in their method for apps.
+    userQuota: optionalOrNull(
+      closedObject({ maxKeys: MaxKeys, maxBytes: MaxBytes }, 'NewUserQuota', {
+        description: 'Only for an app: the quota of each user and bot',
+      }),
+    ),
   },
   'SettingsPatch',
   {

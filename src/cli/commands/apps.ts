@@ -8,6 +8,7 @@ import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
 import {
   confirmTurningOffHistory,
+  parseUserQuota,
   settingChangesOf,
   tableWithSettings,
   withSettingFlags,
@@ -30,16 +31,20 @@ export function addAppCommands(program: Command): void {
     .action(async (options: AppOptions) => {
       using api = new ApiClient(await connectionOf(options))
       const { result, body } = await api.callAdminMethod((admin) => admin.apps({}))
-      const text = tableWithSettings(['ID', 'KEYS', 'SIZE'], result, ({ id, keys, bytes }) => [
+      const hasUserQuotas = result.some(({ userQuota }) => userQuota !== undefined)
+      const titles = ['ID', 'KEYS', 'SIZE', ...(hasUserQuotas ? ['USER QUOTA'] : [])]
+      const text = tableWithSettings(titles, result, ({ id, keys, bytes, userQuota: quota }) => [
         id,
         keys,
         bytesText(bytes),
+        ...(hasUserQuotas ? [quota && `${quota.maxKeys} keys, ${bytesText(quota.maxBytes)}`] : []),
       ])
       print(options, body, text)
     })
 
   withSettingFlags(withConnectionFlags(appCommand.command('update')), { isUpdate: true })
     .argument('<id>', 'app to update')
+    .option('--user-quota <keys,size>', 'quota of each user and bot, such as 1000,1MiB', parseUserQuota)
     .summary('change the settings of an app')
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('app update com.example.todo --max-bytes 100MiB'))

@@ -3,7 +3,7 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
-import type { StoreChanges } from '../../sdk/rest/settings.ts'
+import type { AppChanges } from '../../sdk/rest/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
 import { durationArgument, formatTable } from '../client/command.ts'
 import { confirm } from '../history/report.ts'
@@ -38,9 +38,9 @@ export async function confirmTurningOffHistory(command: Command, owner: string):
  * Returns the settings that the flags of an `update` command change. Ends the command with a usage error if
  * no such flag was given.
  */
-export function settingChangesOf(command: Command): StoreChanges {
+export function settingChangesOf(command: Command): AppChanges {
   const options = command.opts()
-  const changedSettingNames = settingNames.filter((name) => options[name] !== undefined)
+  const changedSettingNames = [...settingNames, 'userQuota'].filter((name) => options[name] !== undefined)
   if (changedSettingNames.length === 0)
     command.error('error: give at least one setting, such as --history 7d or --max-keys none', {
       exitCode: 2,
@@ -78,6 +78,15 @@ export function parseCount(text: string): number {
   const count = Number(text)
   if (/^\d+$/.test(text) && Number.isSafeInteger(count) && count > 0) return count
   throw new InvalidArgumentError('Must be a positive integer.')
+}
+
+/** Parses the value of `--user-quota`. */
+export function parseUserQuota(text: string): AppChanges['userQuota'] | 'none' {
+  if (text === 'none') return text
+  const [, keys, size] = /^(\d+),([^,]+)$/.exec(text) ?? []
+  if (keys === undefined || size === undefined)
+    throw new InvalidArgumentError('Must be a number of keys and a size, such as 1000,1MiB.')
+  return { maxKeys: parseCount(keys), maxBytes: parseSizeFlag(size) }
 }
 
 function parseSizeFlag(text: string): number {

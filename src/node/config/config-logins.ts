@@ -5,9 +5,10 @@ import { maxKeyBytes } from '../../store/model/bounds.ts'
 import { isName } from '../../store/model/names.ts'
 import { fullShareInThousandths } from '../../store/model/subject-share.ts'
 import type { Grant } from '../../store/model/tokens.ts'
+import { maxUserQuota, type UserQuota } from '../../store/model/user-quota.ts'
 import { isLoopback } from '../model/addresses.ts'
 import type { ConfigReader, ConfigValue, Environment, Fields, TextRule } from './config-reader.ts'
-import { readGrant } from './config-stores.ts'
+import { readGrant, readSetting } from './config-stores.ts'
 import {
   describePrefixOverlaps,
   encodedSubjectPlaceholder,
@@ -66,11 +67,15 @@ export type LoginRule = {
   readonly forget: number | undefined
   /** The fraction of the rule's resource limits that a single user may use, in thousandths. */
   readonly share?: number | undefined
+  /** The quota of each prefix that a user may write. */
+  readonly quota?: UserQuota | undefined
 }
 
 const minuteMs = 60_000
 const defaultTtlMs = 15 * minuteMs
 const maxGrants = 100
+/** Apply counts every prefix that a user with a quota may write, so their number bounds its work. */
+const maxGrantsWithQuota = 4
 
 const nameRule: TextRule = {
   expected: `a name of lower-case letters, digits, - and _, at most ${loginLimits.ruleLength} characters`,
@@ -150,6 +155,7 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
     'ttl',
     'forget',
     'share',
+    'quota',
   ])
   if (fields === undefined) return undefined
   const name = reader.text(fields.name, nameRule)
@@ -164,6 +170,7 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
   const ttl = reader.duration(fields.ttl, { min: 1000, max: 60 * minuteMs }) ?? defaultTtlMs
   const forget = reader.duration(fields.forget, { min: ttl, max: 365 * 24 * 60 * minuteMs })
   const share = reader.optional(fields.share, 'a percentage from 0.1% to 100%, such as 1%', parseShare)
+  const quota = readQuota(reader, fields.quota, grants)
   // These JWT claims are the same for all users of an issuer. A rule that checks only these claims would let
   // anybody with an account at a public provider log in.
   const claimsSameForAllUsers = ['iss', 'aud', audienceClaim.replace(/^\//, '')]
@@ -177,7 +184,32 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
     )
   }
   if (name === undefined || issuer === undefined || audience === undefined) return undefined
-  return { name, issuer, audience, audienceClaim, require, contains, grants, ttl, forget, share }
+  return { name, issuer, audience, audienceClaim, require, contains, grants, ttl, forget, share, quota }
+}
+
+function readQuota(
+  reader: ConfigReader,
+  field: ConfigValue,
+  grants: readonly Grant[],
+): UserQuota | undefined {
+  const fields = reader.isPresent(field) ? reader.fields(field, ['maxKeys', 'maxBytes']) : undefined
+  if (fields === undefined) return undefined
+  if (!reader.isPresent(fields.maxKeys) || !reader.isPresent(fields.maxBytes))
+    reader.addError(field, 'expected both limits, such as { maxKeys: 1000, maxBytes: 1MiB }')
+  const writableGrants = grants.filter(({ access }) => access === 'read-write')
+  if (!writableGrants.every(hasSubjectPlaceholder))
+    reader.addError(
+      field,
+      `expected ${subjectPlaceholder} in the prefix of every grant that may write, because one user could fill a shared prefix`,
+    )
+  if (writableGrants.length > maxGrantsWithQuota)
+    reader.addError(
+      field,
+      `expected at most ${maxGrantsWithQuota} grants that may write, found ${writableGrants.length}`,
+    )
+  const maxKeys = reader.integer(fields.maxKeys, { min: 1, max: maxUserQuota.maxKeys })
+  const maxBytes = readSetting(reader, 'maxBytes', fields.maxBytes)
+  return maxKeys === undefined ? undefined : { maxKeys, maxBytes }
 }
 
 /** Parses a percentage, and returns it in thousandths. */

@@ -92,7 +92,8 @@ function readStore(
   return { name, ...settings, maxValueBytes: maxBytes }
 }
 
-function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue): number {
+/** Reads one setting of a store. If it is invalid, reports an error to `reader` and returns any number. */
+export function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue): number {
   const bounds = { min: 1, max: settingMaximums[name] }
   if (name === 'ttl' || name === 'history') return reader.duration(field, bounds) ?? bounds.max
   if (name === 'maxKeys') return reader.integer(field, bounds) ?? bounds.max

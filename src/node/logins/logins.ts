@@ -13,9 +13,10 @@ import { isWithinMinter } from '../../store/model/grants.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
 import type { Principal } from '../../store/model/tokens.ts'
+import { isSameQuota } from '../../store/model/user-quota.ts'
 import { withDeadline } from '../model/waiters.ts'
 import type { LocalNode, LoginCheck, LoginRequest, LoginResult, WaitOptions } from '../node-api.ts'
-import { LoginRuleReviewer, shareNeedsUpgradeWarning } from './rule-review.ts'
+import { describeUnsupportedLimit, LoginRuleReviewer } from './rule-review.ts'
 
 type IssuedSecret = Omit<LoginResult, 'isNew'> & { readonly hash: string; readonly renewAt: number }
 
@@ -58,12 +59,12 @@ export class Logins {
     // refused below. The rule may have reached its limit of users, and the review makes space by expiring old
     // tokens.
     this.#ruleReviewer.start(request, minterHash)
-    this.#requireShareSupport(request)
+    this.#requireSupportedLimits(request)
     const lastSecret = this.#reusableSecret(request)
     if (lastSecret !== undefined)
       return { secret: lastSecret.secret, expires: lastSecret.expires, isNew: false }
-    const { minter, name, grants, ttl, forget, share } = request
-    const key = JSON.stringify([minter, name, grants, ttl, forget, share])
+    const { minter, name, grants, ttl, forget, share, quota } = request
+    const key = JSON.stringify([minter, name, grants, ttl, forget, share, quota])
     const runningLogin = this.#pendingLogins.get(key)
     const pendingLogin =
       runningLogin ?? this.#issueSecret(request, minterHash).finally(() => this.#pendingLogins.delete(key))
@@ -78,19 +79,20 @@ export class Logins {
   checkLogin(check: LoginCheck): void {
     const { minter, grants } = check
     const token = this.#node.state.token(this.#serviceTokenHashOfRule(minter))
-    this.#requireShareSupport(check)
+    this.#requireSupportedLimits(check)
     if (token === undefined || !isWithinMinter({ type: 'component', grants }, token.principal))
       throw excessGrantsError(minter)
   }
 
   /**
-   * Throws if the rule sets `share`, a limit for each user, and the cluster's version does not support it
-   * yet. Ignoring the setting would let one user exhaust the limits of the whole rule.
+   * Throws if the rule sets `share` or `quota`, and the cluster's version does not support that limit yet.
+   * Ignoring the setting would let one user exhaust the limits of the whole rule.
    */
-  #requireShareSupport({ minter, share }: LoginCheck): void {
-    if (share === undefined || supports(this.#node.commandVersion, 'subjectShares')) return
+  #requireSupportedLimits(rule: LoginCheck): void {
+    const problem = describeUnsupportedLimit(rule, this.#node.commandVersion)
+    if (problem === undefined) return
     const upgradeBlockers = describeHolders(this.#node.cluster().upgrade?.holders ?? [])
-    throw new TrivetError('not-ready', [shareNeedsUpgradeWarning(minter), ...upgradeBlockers].join('; '))
+    throw new TrivetError('not-ready', [problem, ...upgradeBlockers].join('; '))
   }
 
   /**
@@ -106,12 +108,12 @@ export class Logins {
     throw unsuitableServiceTokenError(name)
   }
 
-  #reusableSecret({ minter, name, grants, share }: LoginRequest): IssuedSecret | undefined {
+  #reusableSecret({ minter, name, grants, share, quota }: LoginRequest): IssuedSecret | undefined {
     const lastSecret = this.#issuedSecrets.get(name)
     if (lastSecret === undefined || this.#node.time >= lastSecret.renewAt) return undefined
     const token = this.#node.state.token(lastSecret.hash)
-    if (token?.mintedBy !== minter || token.expires !== lastSecret.expires || token.share !== share)
-      return undefined
+    if (token?.mintedBy !== minter || token.expires !== lastSecret.expires) return undefined
+    if (token.share !== share || !isSameQuota(token.quota, quota)) return undefined
     return grantsAsText(token.principal) === grantsAsText({ type: 'component', grants })
       ? lastSecret
       : undefined

@@ -8,6 +8,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { maxExpiredLogins } from '../../store/model/bounds.ts'
 import { supports } from '../../store/model/features.ts'
 import type { TokenRow } from '../../store/model/tokens.ts'
+import { isSameQuota } from '../../store/model/user-quota.ts'
 import { grantBytesOf } from '../../store/tables/tokens.ts'
 import type { LocalNode, LoginRequest } from '../node-api.ts'
 
@@ -17,9 +18,9 @@ type ReviewOptions = {
   readonly logger: Pick<Logger, 'warn'>
 }
 
-type ReviewedLoginRule = Pick<LoginRequest, 'minter' | 'forget' | 'share'>
+type ReviewedLoginRule = Pick<LoginRequest, 'minter' | 'forget' | 'share' | 'quota'>
 
-type LoginRuleReview = Pick<ReviewedLoginRule, 'forget' | 'share'> & {
+type LoginRuleReview = Pick<ReviewedLoginRule, 'forget' | 'share' | 'quota'> & {
   readonly startedAt: number
   isRunning: boolean
   /** The warnings about the rule that were already logged, so that they are not repeated. */
@@ -53,14 +54,19 @@ export class LoginRuleReviewer {
    * Starts a review of the rule's tokens in the background, if one is due. `minterHash` is the hash of the
    * service token that creates those tokens.
    */
-  start({ minter, forget, share }: ReviewedLoginRule, minterHash: string): void {
+  start({ minter, forget, share, quota }: ReviewedLoginRule, minterHash: string): void {
     const now = this.#options.clock.monotonic()
     const lastReview = this.#reviews.get(minter)
-    const isSameRule = lastReview !== undefined && lastReview.forget === forget && lastReview.share === share
+    const isSameRule =
+      lastReview !== undefined &&
+      lastReview.forget === forget &&
+      lastReview.share === share &&
+      isSameQuota(lastReview.quota, quota)
     if (isSameRule && (lastReview.isRunning || now - lastReview.startedAt < reviewIntervalMs)) return
     const review = {
       forget,
       share,
+      quota,
       startedAt: now,
       isRunning: true,
       loggedWarnings: isSameRule ? lastReview.loggedWarnings : [],
@@ -81,7 +87,7 @@ export class LoginRuleReviewer {
 
   async #runReview(minter: string, minterHash: string, review: LoginRuleReview): Promise<void> {
     const { node, clock, logger } = this.#options
-    const { forget, share } = review
+    const { forget, share, quota } = review
     const tokens = node.state.loginsOf(minter)
     const now = node.time
     const latestAllowedExpiry = now + (forget ?? Number.POSITIVE_INFINITY)
@@ -89,13 +95,16 @@ export class LoginRuleReviewer {
       ({ expires = Number.POSITIVE_INFINITY }) => expires > latestAllowedExpiry,
     )
     const isUpgraded = supports(node.commandVersion, 'subjectShares')
-    const hasDifferentShareSetting = (token: TokenRow): boolean =>
-      token.share !== share && (token.secrets?.[0]?.expires ?? 0) > now
+    const activeTokens = tokens.filter(({ secrets }) => (secrets?.[0]?.expires ?? 0) > now)
+    const unsupportedLimit = describeUnsupportedLimit({ minter, share, quota }, node.commandVersion)
 
     const warnings: string[] = []
-    if (!isUpgraded && share !== undefined) warnings.push(shareNeedsUpgradeWarning(minter))
+    if (unsupportedLimit !== undefined) warnings.push(unsupportedLimit)
     if (!isUpgraded && longLivedTokens.length > 0) warnings.push(forgetNeedsUpgradeWarning(minter))
-    if (isUpgraded && tokens.some(hasDifferentShareSetting)) warnings.push(differentSharesWarning(minter))
+    if (isUpgraded && activeTokens.some((token) => token.share !== share))
+      warnings.push(differentLimitsWarning(minter, 'share'))
+    if (unsupportedLimit === undefined && activeTokens.some((token) => !isSameQuota(token.quota, quota)))
+      warnings.push(differentLimitsWarning(minter, 'quota'))
     for (const warning of warnings)
       if (!review.loggedWarnings.includes(warning)) logger.warn({ rule: minter }, warning)
     review.loggedWarnings = warnings
@@ -126,14 +135,26 @@ function* batchesOf(tokens: readonly TokenRow[]): Generator<readonly string[], v
   if (names.length > 0) yield names
 }
 
-export function shareNeedsUpgradeWarning(rule: string): string {
-  return `The login rule ${rule} has "share", so it admits nobody before the cluster's upgrade has ended: upgrade every node and end --hold-upgrade, or remove "share"`
+/** Says why a rule admits nobody at this command version, or returns undefined if its limits are supported. */
+export function describeUnsupportedLimit(
+  { minter, share, quota }: Omit<ReviewedLoginRule, 'forget'>,
+  commandVersion: number,
+): string | undefined {
+  if (share !== undefined && !supports(commandVersion, 'subjectShares'))
+    return limitNeedsUpgradeWarning(minter, 'share')
+  if (quota !== undefined && !supports(commandVersion, 'userQuotas'))
+    return limitNeedsUpgradeWarning(minter, 'quota')
+  return undefined
+}
+
+function limitNeedsUpgradeWarning(rule: string, setting: 'share' | 'quota'): string {
+  return `The login rule ${rule} has "${setting}", so it admits nobody before the cluster's upgrade has ended: upgrade every node and end --hold-upgrade, or remove "${setting}"`
 }
 
 function forgetNeedsUpgradeWarning(rule: string): string {
   return `"forget" ends the earlier tokens of the login rule ${rule} only after the cluster's upgrade has ended: upgrade every node and end --hold-upgrade, or revoke those tokens`
 }
 
-function differentSharesWarning(rule: string): string {
-  return `Some subjects of the login rule ${rule} have logged in with another "share" than this node has: unless you have just changed it, give every node the same rule`
+function differentLimitsWarning(rule: string, setting: 'share' | 'quota'): string {
+  return `Some subjects of the login rule ${rule} have logged in with another "${setting}" than this node has: unless you have just changed it, give every node the same rule`
 }

@@ -85,6 +85,7 @@ const optionsByCall = {
   me: ['signal', 'isStale'],
   createStore: [...settingNames, 'name', 'maxValueBytes'],
   'a change of settings': settingNames,
+  updateApp: [...settingNames, 'userQuota'],
   rotateToken: ['signal', 'overlap', 'ttl'],
   updateToken: ['admin', 'monitor', 'backup', 'stores', 'mint', 'ttl'],
   'a change of members': ['signal', 'force'],
@@ -110,6 +111,7 @@ const ignoredOptions: { readonly [Name in CallName]?: readonly string[] } = {
   // straight to `setMany`.
   'an entry of setMany': ['revision', 'leased', 'type', 'id', 'time', 'by', 'last'],
   'a change of settings': ['name'],
+  updateApp: ['name'],
 }
 
 /**

@@ -18,7 +18,7 @@ import { loginPath } from '../transport/login.ts'
 import { queryString, storePath } from '../transport/paths.ts'
 import { parseResponse, parseResponseAs } from '../transport/responses.ts'
 import type { HttpResponse } from '../transport/retry-rules.ts'
-import { type StoreChanges, type StoreSettings, settingsRequestBody } from './settings.ts'
+import { type AppChanges, type StoreChanges, type StoreSettings, settingsRequestBody } from './settings.ts'
 
 export type NewStore = StoreSettings & {
   readonly name: string
@@ -181,10 +181,10 @@ export class Administration {
     return parseResponseAs(response, AppList).apps
   }
 
-  async updateApp(id: string, changes: StoreChanges, { signal }: CallOptions): Promise<void> {
+  async updateApp(id: string, changes: AppChanges, { signal }: CallOptions): Promise<void> {
     const path = `/v1/apps/${encodeURIComponent(id)}`
     await this.#send({
-      ...jsonPost(path, settingsRequestBody(changes)),
+      ...jsonPost(path, { ...settingsRequestBody(changes), userQuota: changes.userQuota }),
       method: 'PATCH',
       effect: 'once',
       signal,

@@ -21,6 +21,12 @@ export type StoreSettings = {
 /** Changes of settings. Null removes a setting, and an omitted setting keeps its value. */
 export type StoreChanges = { readonly [Name in keyof StoreSettings]?: StoreSettings[Name] | null }
 
+/** Changes of an app's settings. */
+export type AppChanges = StoreChanges & {
+  /** The quota of each user and bot of the app, with at most 50,000 keys. Null removes it. */
+  readonly userQuota?: { readonly maxKeys: number; readonly maxBytes: number } | null | undefined
+}
+
 /** Converts settings to the body of a request. Throws `invalid-request` with the invalid field. */
 export function settingsRequestBody(settings: StoreChanges): SettingsPatch {
   const formatDurationSetting = (field: 'ttl' | 'history') => {

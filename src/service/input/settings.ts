@@ -7,12 +7,15 @@ import {
   pickSettings,
   type SettingChanges,
   type SettingName,
-  type StoreSettings,
   settingMaximums,
   settingNames,
 } from '../../store/model/settings.ts'
+import type { AppChanges } from '../../store/model/stores.ts'
+import { isUserQuota, maxUserQuota, pickQuota, type UserQuota } from '../../store/model/user-quota.ts'
 import { invalid } from '../refusals.ts'
 import { parseBoundedDuration } from './expiry.ts'
+
+export type AppPatch = SettingsPatch & { readonly userQuota?: UserQuota | null | undefined }
 
 /**
  * Converts durations to milliseconds, and checks the bounds. Throws `invalid-request` and names the field.
@@ -34,17 +37,37 @@ export function parseSettings(request: SettingsPatch): SettingChanges {
 }
 
 /** Like `parseSettings`, but throws if the request changes no setting. */
-export function parseChanges(request: SettingsPatch): SettingChanges {
+export function parseChanges(request: AppPatch): SettingChanges {
+  if (request.userQuota !== undefined)
+    throw invalid(
+      'userQuota',
+      'Only an app has a userQuota: for the users of a store, give their login rule a quota',
+    )
   const changes = parseSettings(request)
   if (Object.keys(changes).length > 0) return changes
   throw invalid('body', `An update must have at least one of ${settingNames.join(', ')}`)
 }
 
-export function describeSettings(settings: StoreSettings): SettingsDescription {
+/** Like `parseChanges`, for an app. */
+export function parseAppChanges({ userQuota, ...request }: AppPatch): AppChanges {
+  if (userQuota === undefined) return parseChanges(request)
+  if (userQuota !== null && !isUserQuota(userQuota))
+    throw invalid(
+      'userQuota',
+      `userQuota must have maxKeys from 1 to ${maxUserQuota.maxKeys}, and maxBytes from 1 to ${maxUserQuota.maxBytes}`,
+    )
+  return { ...parseSettings(request), userQuota: userQuota && pickQuota(userQuota) }
+}
+
+export function describeSettings({
+  userQuota,
+  ...settings
+}: AppChanges): SettingsDescription & { readonly userQuota?: UserQuota } {
   const { ttl, history, ...numericSettings } = pickSettings(settings)
   return {
     ...(ttl === undefined ? {} : { ttl: formatDuration(ttl) }),
     ...(history === undefined ? {} : { history: formatDuration(history) }),
     ...numericSettings,
+    ...(userQuota && { userQuota }),
   }
 }

@@ -111,6 +111,7 @@ export class JwtLogins extends ServicePart {
         minter: name,
         grants: verification.token.grants,
         share: activeRule.rule.share,
+        quota: activeRule.rule.quota,
       })
       return explanationOf(verification)
     } catch (error) {
@@ -141,12 +142,12 @@ export class JwtLogins extends ServicePart {
   }
 
   async #logIn(
-    { name: minter, ttl, forget, share }: LoginRule,
+    { name: minter, ttl, forget, share, quota }: LoginRule,
     { name, grants, subject }: SubjectToken,
     wait: WaitOptions,
   ): Promise<LoginResult> {
     try {
-      return await this.#admin.logIn({ minter, name, grants, ttl, forget, share }, wait)
+      return await this.#admin.logIn({ minter, name, grants, ttl, forget, share, quota }, wait)
     } catch (error) {
       const { code, detail, field, limit, status } = requireTrivetError(error)
       // If the write of a login has an unknown outcome, the client gets a timeout error and may retry. The

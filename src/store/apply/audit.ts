@@ -16,7 +16,7 @@ import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { countOfType, listedPrefixesOf, type WriteSetCommand } from '../model/scripts.ts'
-import type { SettingChanges } from '../model/settings.ts'
+import type { AppChanges } from '../model/stores.ts'
 import type { Principal, Token } from '../model/tokens.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { HandlerContext } from './commit.ts'
@@ -171,13 +171,15 @@ export function settingDetailsOf({
   historyBytes,
   maxBytes,
   maxKeys,
-}: SettingChanges): RawAuditDetails {
+  userQuota,
+}: AppChanges): RawAuditDetails {
   const settings = {
     ttl: ttl && formatDuration(ttl),
     history: history && formatDuration(history),
     historyBytes,
     maxBytes,
     maxKeys,
+    userQuota: userQuota && `${userQuota.maxKeys} keys and ${userQuota.maxBytes} bytes`,
   }
   return Object.fromEntries(
     Object.entries(settings).map(([name, value]) => [name, value === null ? 'none' : value]),

@@ -19,6 +19,7 @@ import { findHidingTombstone, isInAnyTombstoneRange, nameRangeOf, unionOfRanges 
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import { estimateLegacyDeleteCost } from './legacy/range-deletes.ts'
+import { PrefixUsageCache } from './prefix-usage.ts'
 import type { FetchedRange, FetchedRows } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
 import type { PreviousRecord, RenewedRow, StoredValues } from './stored-values.ts'
@@ -115,6 +116,7 @@ export class RecordChanges {
   readonly deadRows = new DeadRowTracker()
   /** The number of records that were written since the state was opened. */
   writtenKeyCount = 0
+  readonly prefixUsage = new PrefixUsageCache()
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
   readonly #storedValues: StoredValues
@@ -298,11 +300,14 @@ export class RecordChanges {
       this.#state.histories.chargeBudget(store, cost, this.#state.revision)
   }
 
-  *#publishRangeDeleteEvents({ store, rowNames }: DeletedRange): Generator<void, void> {
+  *#publishRangeDeleteEvents(range: DeletedRange): Generator<void, void> {
+    const { store, rowNames } = range
+    const hasUserQuotas = this.prefixUsage.hasPrefixesIn(store.number)
     const { leases, feed, thresholds } = this.#state
     let count = 0
     for (const name of rowNames) {
       if (leases.totalUsage.keys > 0) leases.updateAttachment(name, undefined)
+      if (hasUserQuotas) this.prefixUsage.recordRangeDelete(store.number, name, range)
       feed.add(this.#newChange('delete', store, Buffer.from(name, 'latin1')))
       if (++count % thresholds.recordsPerStep !== 0) continue
       feed.publishChangesSoFar()
@@ -334,6 +339,8 @@ export class RecordChanges {
       tombstones.recordWrite(name)
       this.writtenKeyCount += 1
     }
+    if (this.prefixUsage.hasPrefixesIn(store.number))
+      this.prefixUsage.recordChange(store.number, name, countDeltaOf(mutation))
     const renewedRow =
       before && after?.keepsPreviousValue
         ? this.#storedValues.deferRenewedRow(location, before, after)

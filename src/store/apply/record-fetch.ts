@@ -26,6 +26,7 @@ import {
 } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
+import type { PrefixUsage } from './prefix-usage.ts'
 import type { ReadAhead, ReadAheadLookup } from './read-ahead.ts'
 import type { LocatedKey, ReadContext } from './steps.ts'
 import { checkedMetadataOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
@@ -351,6 +352,24 @@ export class RecordFetch {
       this.ranges.set(rangeDefinition, { ...range, rowNames, expiredRowNames, bounds, isComplete })
       if (!isComplete) return
     }
+  }
+
+  /** Counts at most `maxKeys` records of a range. An expired record counts until it is removed. */
+  async count(bounds: RecordRange, maxKeys: number): Promise<PrefixUsage> {
+    let keys = 0
+    let bytes = 0
+    const countRecord: RecordVisitor = ({ name }, { size }) => {
+      if (keys === maxKeys) return false
+      keys += 1
+      bytes += keySizeOfRecord(name) + size
+      return true
+    }
+    const isComplete = await this.#forEachVisibleRecord(
+      this.#rowSourceForRanges([bounds]),
+      bounds,
+      countRecord,
+    )
+    return { keys, bytes, isComplete }
   }
 
   /** Whether `readMetadata` was asked for the record with this row name. */

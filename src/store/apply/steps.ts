@@ -23,6 +23,7 @@ import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { TombstoneTable } from '../tables/tombstones.ts'
 import { isPointer, pointedRowSize } from '../values/value-pointer.ts'
+import { type LimitedPrefix, limitedPrefixesOf } from './prefix-usage.ts'
 
 /** The location of a record's row, and the record's store. */
 export type LocatedKey = RowLocation & { readonly store: OpenStore }
@@ -60,6 +61,8 @@ export type CommandStep = {
    * such a key, or if the token is unknown.
    */
   readonly idempotencyRow: RowLocation | undefined
+  /** The prefixes whose quota the command must respect; undefined if no user's quota applies. */
+  readonly limitedPrefixes: readonly LimitedPrefix[] | undefined
   /**
    * Set if this step ends a lease. Apply creates such a step itself, as an `expire` command for the lease's
    * records. The command is not in the log, so no node waits for its outcome.
@@ -262,6 +265,7 @@ const leaseExpiryStepDefaults = {
   recordLocation: undefined,
   writeSetLocations: undefined,
   idempotencyRow: undefined,
+  limitedPrefixes: undefined,
 } as const
 
 /** Returns the largest total size that the current values of the command's keys can have, in bytes. */
@@ -297,6 +301,7 @@ function decodeCommandStep(
         ? [...locationsOfWriteSet(command, readContext)]
         : undefined,
     idempotencyRow: idempotencyRowOf(command, readContext),
+    limitedPrefixes: limitedPrefixesOfCommand(command, readContext),
   }
 }
 
@@ -335,6 +340,15 @@ function idempotencyRowOf(command: Command, { tokens }: ReadContext): CommandSte
   return token === undefined
     ? undefined
     : rowLocationOf(idempotencyKeyRow(identityOf(token), command.requestId.key))
+}
+
+function limitedPrefixesOfCommand(
+  command: Command,
+  { tokens, stores }: ReadContext,
+): CommandStep['limitedPrefixes'] {
+  const writesRecords = 'key' in command || command.type === 'transaction' || command.type === 'writeSet'
+  const token = writesRecords ? tokens.get(command.token) : undefined
+  return token && limitedPrefixesOf(token, stores)
 }
 
 function rowLocationOf(key: Buffer): RowLocation {

@@ -17,8 +17,9 @@ import type { KeyOwner } from '../model/history.ts'
 import { isName } from '../model/names.ts'
 import { definitionOf, operations } from '../model/operations.ts'
 import type { SettingChanges } from '../model/settings.ts'
-import type { StoreDefinition } from '../model/stores.ts'
+import type { AppChanges, StoreDefinition } from '../model/stores.ts'
 import type { Grant, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
+import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
 import { maxStoreNumber } from '../rows/rows.ts'
 import {
   anyLength,
@@ -170,7 +171,7 @@ export const dueRecordShape = tuple<DueRecord>({ store: storeNumberShape, key: b
 
 const extendedSettingShape = sinceFeature('storeSettings', optional(count))
 
-export const storeDefinitionShape = tuple<StoreDefinition>({
+export const storeDefinitionShape = tuple<Omit<StoreDefinition, 'userQuota'>>({
   name: text,
   ttl: optional(count),
   maxValueBytes: optional(count),
@@ -183,12 +184,28 @@ export const storeDefinitionShape = tuple<StoreDefinition>({
 /** The change of one setting: a number sets it, null removes it, and false leaves it unchanged. */
 const settingChangeShape = withSpecialValue(withSpecialValue(count, null, null), undefined, false)
 
-export const settingChangesShape = tuple<SettingChanges>({
+const settingChangesLayout = {
   ttl: settingChangeShape,
   history: settingChangeShape,
   historyBytes: settingChangeShape,
   maxBytes: settingChangeShape,
   maxKeys: settingChangeShape,
+}
+
+export const settingChangesShape = tuple<SettingChanges>(settingChangesLayout)
+
+export const userQuotaShape = withCheck(
+  tuple<UserQuota>({ maxKeys: count, maxBytes: count }),
+  isUserQuota,
+  "A user's quota must be within its bounds",
+)
+
+export const appChangesShape = tuple<AppChanges>({
+  ...settingChangesLayout,
+  userQuota: sinceFeature(
+    'userQuotas',
+    withSpecialValue(withSpecialValue(userQuotaShape, null, null), undefined, false),
+  ),
 })
 
 export const grants = listOf(

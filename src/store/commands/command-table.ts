@@ -226,7 +226,10 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   logIn: {
     typeCode: 32,
     firstVersion: tokenSecrets,
-    requiredVersion: ({ share }) => (share === undefined ? tokenSecrets : featureVersions.subjectShares),
+    requiredVersion: ({ share, quota }) => {
+      if (quota !== undefined) return featureVersions.userQuotas
+      return share === undefined ? tokenSecrets : featureVersions.subjectShares
+    },
     shape: shapeOfRetryableCommand({
       name: text,
       hash: text,
@@ -234,6 +237,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
       ttl: count,
       forget: optional(count),
       share: sinceFeature('subjectShares', optional(subjectShareShape)),
+      quota: sinceFeature('userQuotas', optional(parts.userQuotaShape)),
     }),
     canGrowState: always,
     ...fetchedAsLastOfGroup,
@@ -326,7 +330,9 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   updateApp: {
     typeCode: 20,
     firstVersion: storeSettings,
-    shape: shapeOfRetryableCommand({ app: text, changes: parts.settingChangesShape }),
+    requiredVersion: ({ changes }) =>
+      changes.userQuota === undefined ? storeSettings : featureVersions.userQuotas,
+    shape: shapeOfRetryableCommand({ app: text, changes: parts.appChangesShape }),
     canGrowState: never,
     ...fetchedAsLastOfGroup,
   },

@@ -5,12 +5,12 @@
 //
 // The body is the layout's numeric field, except for these outcomes:
 //
-//   refused      code length u8 | code | limit u48 | field length u8, field | index u16
+//   refused      code length u8 | code | limit u48 | field length u8, field | index u16 | used u48
 //   transaction  results u16 | result...
 //   committed    length u16 | reply
 //   conflict     length u16 | key
 //
-// `field`, `index`, `reply` and `key` are present only if their flag is set.
+// `field`, `index`, `used`, `reply` and `key` are present only if their flag is set.
 
 import assert from 'node:assert/strict'
 import { isErrorCode } from '../../protocol/errors.ts'
@@ -31,7 +31,7 @@ type OutcomeLayout = ResultLayout & { readonly bodyFieldName?: string }
 
 const layoutByOutcomeType: Readonly<Record<OutcomeOrResult['type'], OutcomeLayout>> = {
   ...resultLayouts,
-  refused: { typeCode: 3, optionalFields: ['revision', 'limit', 'field', 'index'] },
+  refused: { typeCode: 3, optionalFields: ['revision', 'limit', 'field', 'index', 'used'] },
   sessionOpened: { typeCode: 4 },
   transaction: { typeCode: 8, booleanFields: ['succeeded'], revisionRule: 'always' },
   storeCreated: { typeCode: 9 },
@@ -125,8 +125,14 @@ function writeResults(row: Buffer, results: readonly OperationResult[], start: n
 
 function bodySize(outcomeOrResult: OutcomeOrResult): number {
   if (outcomeOrResult.type === 'refused') {
-    const { code, field, index } = outcomeOrResult
-    return 7 + code.length + (field === undefined ? 0 : 1 + field.length) + (index === undefined ? 0 : 2)
+    const { code, field, index, used } = outcomeOrResult
+    return (
+      7 +
+      code.length +
+      (field === undefined ? 0 : 1 + field.length) +
+      (index === undefined ? 0 : 2) +
+      (used === undefined ? 0 : 6)
+    )
   }
   if (outcomeOrResult.type === 'transaction')
     return cachedBytesOf(outcomeOrResult.results)?.length ?? resultsSize(outcomeOrResult.results)
@@ -174,7 +180,11 @@ function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number)
   return start + 2 + body.length
 }
 
-function writeRefusal(row: Buffer, { code, limit, field, index }: RefusedOutcome, start: number): number {
+function writeRefusal(
+  row: Buffer,
+  { code, limit, field, index, used }: RefusedOutcome,
+  start: number,
+): number {
   let at = row.writeUInt8(code.length, start)
   at += row.write(code, at, 'latin1')
   at = row.writeUIntBE(limit ?? 0, at, 6)
@@ -182,7 +192,8 @@ function writeRefusal(row: Buffer, { code, limit, field, index }: RefusedOutcome
     at = row.writeUInt8(field.length, at)
     at += row.write(field, at, 'latin1')
   }
-  return index === undefined ? at : row.writeUInt16BE(index, at)
+  if (index !== undefined) at = row.writeUInt16BE(index, at)
+  return used === undefined ? at : row.writeUIntBE(used, at, 6)
 }
 
 function fieldOf(outcomeOrResult: Readonly<Record<string, unknown>>, name: string): unknown {
@@ -273,5 +284,6 @@ function readRefusal(
     ...(hasFlag('limit') ? { limit } : {}),
     ...(field === undefined ? {} : { field }),
     ...(hasFlag('index') ? { index: source.uint(2) } : {}),
+    ...(hasFlag('used') ? { used: source.uint(6) } : {}),
   }
 }

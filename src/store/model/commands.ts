@@ -6,7 +6,7 @@ import type { LimitHistoryCommand, PurgeCommand, TrimCommand } from './history.t
 import type { LeaseAction, LeaseExpiry } from './leases.ts'
 import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } from './scripts.ts'
 import type { SettingChanges } from './settings.ts'
-import type { StoreDefinition } from './stores.ts'
+import type { AppChanges, StoreDefinition } from './stores.ts'
 import type { Login, Principal, TokenDefinition } from './tokens.ts'
 
 /**
@@ -119,7 +119,7 @@ export type AdminCommand = ClientCommandFields &
   (
     | { readonly type: 'createStore'; readonly definition: StoreDefinition }
     | { readonly type: 'updateStore'; readonly name: string; readonly changes: SettingChanges }
-    | { readonly type: 'updateApp'; readonly app: string; readonly changes: SettingChanges }
+    | { readonly type: 'updateApp'; readonly app: string; readonly changes: AppChanges }
     | { readonly type: 'dropStore'; readonly name: string }
     | { readonly type: 'mintToken'; readonly minted: TokenDefinition }
     | { readonly type: 'revokeToken'; readonly name: string }

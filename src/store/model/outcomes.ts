@@ -47,6 +47,8 @@ export const refusedFields = [
   'leased value bytes of a subject',
   'bytes of sessions of a subject',
   'idempotency keys of a subject',
+  'keys of a user',
+  'bytes of a user',
 ] as const
 
 /** The result of one operation of a transaction. */
@@ -121,6 +123,8 @@ export type Outcome = (
       readonly field?: RefusedField
       /** In a transaction: the position of the refused operation within the branch that ran. */
       readonly index?: number
+      /** How much of a user's quota is in use. Absent if the user already has more keys than the quota. */
+      readonly used?: number
     }
 ) & {
   /**

@@ -1,7 +1,8 @@
 // The definition of a store, and the status of a store or an app as readers see it.
 
 import type { HistoryReach } from './history.ts'
-import type { StoreSettings } from './settings.ts'
+import type { SettingChanges, StoreSettings } from './settings.ts'
+import type { UserQuota } from './user-quota.ts'
 
 /** A named keyspace, as an operator defines it. */
 export type StoreDefinition = StoreSettings & {
@@ -9,6 +10,8 @@ export type StoreDefinition = StoreSettings & {
   readonly name: string
   /** The largest value that the store accepts, in bytes. Default: the cluster's limit. */
   readonly maxValueBytes?: number
+  /** Only for the store of an app: the quota of each user and bot. */
+  readonly userQuota?: UserQuota
 }
 
 export type StoreStatus = StoreDefinition & {
@@ -24,5 +27,9 @@ export type StoreStatus = StoreDefinition & {
   readonly bytes: number
 }
 
+/** A change of an app's settings. Null removes a setting. */
+export type AppChanges = SettingChanges & { readonly userQuota?: UserQuota | null }
+
 /** A Mattermost app that has tokens, with the counts of all its users' keys. */
-export type AppStatus = StoreSettings & { readonly id: string; readonly keys: number; readonly bytes: number }
+export type AppStatus = StoreSettings &
+  Pick<StoreDefinition, 'userQuota'> & { readonly id: string; readonly keys: number; readonly bytes: number }

@@ -1,5 +1,7 @@
 // The types of tokens, with their principals, grants and secrets.
 
+import type { UserQuota } from './user-quota.ts'
+
 /** The access that a service token has to one store. */
 export type Grant = {
   readonly store: string
@@ -65,6 +67,8 @@ export type Token = {
    * (`subject-share.ts`). The last login sets it. Without a share, only the team's limits apply.
    */
   readonly share?: number
+  /** For a token from a login: the quota of each prefix that it may write. The last login sets it. */
+  readonly quota?: UserQuota
 }
 
 export type ExpiringSecret = { readonly hash: string; readonly expires: number }
@@ -107,6 +111,8 @@ export type Login = {
   readonly forget?: number | undefined
   /** The part of the team's limits that the subject may use, in thousandths. Default: all. */
   readonly share?: number | undefined
+  /** The quota of each prefix that the subject may write. Default: none. */
+  readonly quota?: UserQuota | undefined
 }
 
 /**

@@ -10,6 +10,7 @@ import type { ChangeInfo } from '../model/history.ts'
 import { extendedSettingNames } from '../model/settings.ts'
 import type { StoreDefinition } from '../model/stores.ts'
 import type { Principal, TokenRow } from '../model/tokens.ts'
+import { pickQuota } from '../model/user-quota.ts'
 import { historyTables } from './history-keys.ts'
 import { bytes, encode, type SealedRow, sealedRowCodec, tableCodec, text, u32, u48 } from './layout.ts'
 import { seal, sealSize, unseal } from './record.ts'
@@ -449,13 +450,16 @@ export function encodeStore(store: StoreRow): SealedRow {
   const { number, definition } = store
   return sealJson(storeKey(number), {
     number,
-    definition: pickInOrder(definition, 'name', 'ttl', 'maxValueBytes', ...extendedSettingNames),
+    definition: {
+      ...pickInOrder(definition, 'name', 'ttl', 'maxValueBytes', ...extendedSettingNames),
+      userQuota: definition.userQuota && pickQuota(definition.userQuota),
+    },
     ...pickInOrder(store, 'keys', 'bytes', 'dropped', 'hidden', 'excess'),
   })
 }
 
 export function encodeToken(token: TokenRow): SealedRow {
-  const { name, hash, expires, mintedBy, replaced, identity, team, login, share } = token
+  const { name, hash, expires, mintedBy, replaced, identity, team, login, share, quota } = token
   const principal = principalFields(token.principal)
   const secrets = token.secrets?.map((secret) => ({ hash: secret.hash, expires: secret.expires }))
   return sealJson(tokenKey(hash), {
@@ -469,6 +473,7 @@ export function encodeToken(token: TokenRow): SealedRow {
     team,
     login,
     share,
+    quota: quota && pickQuota(quota),
     secrets,
   })
 }

@@ -22,6 +22,7 @@ import { RowSum } from '../engine/digest.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { StoreDefinition } from '../model/stores.ts'
 import type { Principal, Token, TokenHolder } from '../model/tokens.ts'
+import { isUserQuota, pickQuota } from '../model/user-quota.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { parseObjectInSlices } from './json-slices.ts'
 
@@ -339,7 +340,7 @@ function* convertItemsInSteps<Item>(
 type JsonFields = Readonly<Record<string, unknown>>
 
 function readStore(from: unknown): BackupHeader['stores'][number] {
-  const { name, ttl, maxValueBytes, keys, bytes, ...otherSettings } = fieldsOf(from, 'a store')
+  const { name, ttl, maxValueBytes, keys, bytes, userQuota, ...otherSettings } = fieldsOf(from, 'a store')
   const isValid = isText(name) && isCount(keys) && isCount(bytes) && isOptional(ttl, isCount)
   if (!isValid || !isOptional(maxValueBytes, isCount))
     throw corruptBackupError('a store in its header is invalid')
@@ -350,6 +351,7 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
     ...(ttl === undefined ? {} : { ttl }),
     ...(maxValueBytes === undefined ? {} : { maxValueBytes }),
     ...pickSettings(otherSettings),
+    ...(isUserQuota(userQuota) && { userQuota: pickQuota(userQuota) }),
   }
 }
 

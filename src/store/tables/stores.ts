@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import type { Row } from '../engine/overlay.ts'
 import type { Namespace } from '../model/namespaces.ts'
 import { appOf, appStorePrefix } from '../model/namespaces.ts'
-import { pickSettings, type SettingChanges, withChanges } from '../model/settings.ts'
-import type { AppStatus, StoreDefinition, StoreStatus } from '../model/stores.ts'
+import { pickSettings, withChanges } from '../model/settings.ts'
+import type { AppChanges, AppStatus, StoreDefinition, StoreStatus } from '../model/stores.ts'
 import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/rows.ts'
 
 /** A store with its current counts. `number` identifies the store in LevelDB. */
@@ -98,6 +98,7 @@ export class StoreTable {
       keys,
       bytes,
       ...pickSettings(definition),
+      ...(definition.userQuota && { userQuota: definition.userQuota }),
     }))
     return appStatuses.sort((left, right) => Buffer.compare(Buffer.from(left.id), Buffer.from(right.id)))
   }
@@ -115,7 +116,7 @@ export class StoreTable {
     this.#addToIndex(this.#newStore(definition))
   }
 
-  update(store: OpenStore, changes: SettingChanges): void {
+  update(store: OpenStore, changes: AppChanges): void {
     this.#markRedefined(store)
     store.definition = withChanges(store.definition, changes)
     this.#dirtyStores.add(store)

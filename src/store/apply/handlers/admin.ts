@@ -5,8 +5,8 @@ import type { CommandOf } from '../../model/commands.ts'
 import { supports } from '../../model/features.ts'
 import { isName } from '../../model/names.ts'
 import type { Namespace } from '../../model/namespaces.ts'
-import { findInvalidSetting, type SettingChanges, settingMaximums } from '../../model/settings.ts'
-import type { StoreDefinition } from '../../model/stores.ts'
+import { findInvalidSetting, settingMaximums } from '../../model/settings.ts'
+import type { AppChanges, StoreDefinition } from '../../model/stores.ts'
 import type { Token } from '../../model/tokens.ts'
 import { type Decision, refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
@@ -56,7 +56,7 @@ export function createStore(
 
 export function updateStore(
   namespace: Namespace,
-  changes: SettingChanges,
+  changes: AppChanges,
   { token, stores, commandVersion }: AdminCommandState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')

@@ -1,9 +1,10 @@
-// Checks the changes of a command against the quotas of stores and the limits of leases (`safety.md`, rule
-// 33).
+// Checks the changes of a command against the quotas of users and stores, and the limits of leases
+// (`safety.md`, rule 33).
 //
 // Only the net change of the whole command counts, and only a count that grows can exceed its limit. So
 // deletes always pass.
 
+import { addGrowth, type Growth, noGrowth } from '../../../protocol/quota.ts'
 import { supports } from '../../model/features.ts'
 import { identityOf, nameOfIdentity, type Owner } from '../../model/identity.ts'
 import type { Limits } from '../../model/limits.ts'
@@ -12,7 +13,8 @@ import type { Token } from '../../model/tokens.ts'
 import { countKey, emptyLeaseUsage, type LeaseUsage, type OpenLease } from '../../tables/leases.ts'
 import type { OpenStore } from '../../tables/stores.ts'
 import { countDeltaOf, type DeletedRange, type Mutation } from '../changes.ts'
-import type { Refused } from '../commit.ts'
+import type { HandlerContext, Refused } from '../commit.ts'
+import { areAllUnderPrefix, type LimitedPrefix, type PrefixUsageCache } from '../prefix-usage.ts'
 import type { ReadContext } from '../steps.ts'
 
 /**
@@ -50,9 +52,13 @@ const noRanges: readonly DeletedRange[] = []
  */
 export function refuseIfOverQuota(
   mutations: readonly Mutation[],
-  { state: readContext, token }: Sender,
+  { state: readContext, token, step }: HandlerContext,
   ranges: readonly DeletedRange[] = noRanges,
 ): Refused | undefined {
+  const userRefusal =
+    step.limitedPrefixes &&
+    checkUserQuotas(step.limitedPrefixes, readContext.changes.prefixUsage, mutations, ranges)
+  if (userRefusal !== undefined) return userRefusal
   if (!mutations.some(hasQuotaOrLease)) return undefined
   const refusal = checkStoreQuotas(mutations, readContext, ranges)
   // Lease usage grows only when a leased key is written. So the lease limits are checked only then.
@@ -79,6 +85,40 @@ function hasQuotaOrLease({ store: { definition }, after }: Mutation): boolean {
 
 function isLeased({ after }: Mutation): boolean {
   return after?.lease !== undefined
+}
+
+function checkUserQuotas(
+  prefixes: readonly LimitedPrefix[],
+  cache: PrefixUsageCache,
+  mutations: readonly Mutation[],
+  ranges: readonly DeletedRange[],
+): Refused | undefined {
+  for (const prefix of prefixes) {
+    const { maxKeys, maxBytes } = prefix.quota
+    const growth = growthUnder(prefix.name, mutations, ranges)
+    if (growth.keys <= 0 && growth.bytes <= 0) continue
+    const usage = cache.usageOf(prefix)
+    if (usage === undefined) return quotaExceeded('keys of a user', maxKeys)
+    if (usage.keys + growth.keys > maxKeys)
+      return { ...quotaExceeded('keys of a user', maxKeys), used: usage.keys }
+    if (growth.bytes > 0 && usage.bytes + growth.bytes > maxBytes)
+      return { ...quotaExceeded('bytes of a user', maxBytes), used: usage.bytes }
+  }
+  return undefined
+}
+
+function growthUnder(
+  prefix: string,
+  mutations: readonly Mutation[],
+  ranges: readonly DeletedRange[],
+): Growth {
+  let growth = noGrowth
+  for (const range of ranges)
+    if (areAllUnderPrefix(range, prefix))
+      growth = addGrowth(growth, { keys: -range.rowNames.length, bytes: -range.bytes })
+  for (const mutation of mutations)
+    if (mutation.location.name.startsWith(prefix)) growth = addGrowth(growth, countDeltaOf(mutation))
+  return growth
 }
 
 function checkStoreQuotas(

@@ -154,10 +154,11 @@ export class Restore {
     if (tokens.size > backupLimits.tokens)
       return refused('overloaded', { limit: backupLimits.tokens, field: 'tokens' })
     const definitions: StoreDefinition[] = []
-    yield* visitInSteps(header.stores, ({ name, ttl, maxValueBytes, ...otherSettings }) =>
+    yield* visitInSteps(header.stores, ({ name, ttl, maxValueBytes, userQuota, ...otherSettings }) =>
       definitions.push({
         name,
         ...(supports(state.commandVersion, 'storeSettings') ? pickSettings(otherSettings) : {}),
+        ...(userQuota !== undefined && supports(state.commandVersion, 'userQuotas') ? { userQuota } : {}),
         ...(ttl === undefined ? {} : { ttl }),
         ...(maxValueBytes === undefined
           ? {}

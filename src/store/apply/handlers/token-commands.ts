@@ -12,7 +12,7 @@ import { newIdentity, teamOf } from '../../model/identity.ts'
 import { isDisplayName, isHolderId, isName } from '../../model/names.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import { withExpiry, withSecrets } from '../../model/secrets.ts'
-import type { Principal, Token, TokenDefinition, TokenRow } from '../../model/tokens.ts'
+import type { Login, Principal, Token, TokenDefinition, TokenRow } from '../../model/tokens.ts'
 import {
   limitUsageOf,
   type TokenChanges,
@@ -60,7 +60,7 @@ export function mintToken(tokenDefinition: TokenDefinition, state: AdminCommandS
  * keys.
  */
 export function logIn(command: CommandOf<'logIn'>, state: AdminCommandState): AdminDecision {
-  const { name, hash, grants, ttl, forget, share } = command
+  const { name, hash, grants, ttl, forget } = command
   const { token: minter, tokens, limits, time } = state
   if (!mayMintLoginTokens(minter)) return refused('access-denied')
   const principal = { type: 'component', grants } as const
@@ -86,7 +86,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminCommandState): Ad
   if (unexpiredToken === undefined && tokens.get(loginToken.hash) !== undefined)
     return refused('token-exists')
   const token = withExpiry(
-    withShare({ ...loginToken, principal }, share),
+    withLimitsOfLogin({ ...loginToken, principal }, command),
     earlierExpiry(expiryAfter(forget, state), expiryOfSender(state)),
   )
   const expires = Math.min(time + ttl, token.expires ?? maxExpiryTime)
@@ -143,8 +143,11 @@ function mayMintLoginTokens(token: Token): boolean {
   return !isAdmin(token) && mayMint(token.principal) && token.mintedBy === undefined
 }
 
-function withShare({ share: _, ...token }: TokenRow, share: number | undefined): TokenRow {
-  return share === undefined ? token : { ...token, share }
+function withLimitsOfLogin(
+  { share: _share, quota: _quota, ...token }: TokenRow,
+  { share, quota }: Login,
+): TokenRow {
+  return { ...token, ...(share !== undefined && { share }), ...(quota && { quota }) }
 }
 
 /**

@@ -1,0 +1,136 @@
+// Caches how many keys and bytes are under the prefixes of users with a quota (`safety.md`, rule 33).
+//
+// The counts are not replicated, because they follow from the rows. A member counts a prefix before the
+// user's first write, and from then on every change of a record updates the count.
+
+import assert from 'node:assert/strict'
+import { namespaceOf, selfStoreName } from '../model/namespaces.ts'
+import type { Token } from '../model/tokens.ts'
+import type { UserQuota } from '../model/user-quota.ts'
+import { rowName } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
+import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
+import type { StoreTable } from '../tables/stores.ts'
+
+/** A prefix under which a token may write, up to `quota`. The names of its rows begin with `name`. */
+export type LimitedPrefix = { readonly store: number; readonly name: string; readonly quota: UserQuota }
+
+/** Unless `isComplete`, the count stopped early, and the prefix has more than `keys` keys. */
+export type PrefixUsage = { keys: number; bytes: number; readonly isComplete: boolean }
+
+/** The records that a range delete removes. Their names are sorted. */
+type DeletedRows = { readonly rowNames: readonly string[]; readonly bytes: number }
+
+type RangeCounter = (bounds: RecordRange, maxKeys: number) => Promise<PrefixUsage>
+
+/** The cache starts again empty above this size, which is enough for about 150,000 prefixes. */
+const maxCacheBytes = 32 * 1024 * 1024
+const bytesPerEntry = 160
+
+/** Returns the prefixes to which the quota of a token applies, or undefined if it has no quota. */
+export function limitedPrefixesOf(
+  { principal, quota }: Token,
+  stores: StoreTable,
+): readonly LimitedPrefix[] | undefined {
+  if (principal.type === 'app') {
+    const namespace = namespaceOf(principal, selfStoreName)
+    const store = stores.byNamespace(namespace)
+    if (store?.definition.userQuota === undefined || typeof namespace === 'string') return undefined
+    return [limitedPrefix(store.number, namespace.prefix, store.definition.userQuota)]
+  }
+  if (quota === undefined || principal.type !== 'component') return undefined
+  const prefixes: LimitedPrefix[] = []
+  for (const { store: storeName, access, prefix = '' } of principal.grants) {
+    const store = stores.byNamespace(storeName)
+    if (store !== undefined && access === 'read-write')
+      prefixes.push(limitedPrefix(store.number, Buffer.from(prefix), quota))
+  }
+  return prefixes
+}
+
+function limitedPrefix(store: number, prefix: Uint8Array, quota: UserQuota): LimitedPrefix {
+  return { store, name: rowName(recordKey(store, prefix)), quota }
+}
+
+export function areAllUnderPrefix({ rowNames }: DeletedRows, prefix: string): boolean {
+  return rowNames[0]?.startsWith(prefix) === true && rowNames.at(-1)?.startsWith(prefix) === true
+}
+
+export class PrefixUsageCache {
+  readonly #usageByPrefix = new Map<string, PrefixUsage>()
+  /** The lengths of the cached prefixes of each store, by which a row finds the prefixes that contain it. */
+  readonly #prefixLengthsByStore = new Map<number, Set<number>>()
+  #bytes = 0
+
+  /**
+   * Counts those of the prefixes that are not cached, for a group of commands. No command may be applied
+   * meanwhile. The group deletes at most `maxDeletedKeys` keys before its last decision. So an incomplete
+   * count that is above the quota by that number stays above the quota for the whole group.
+   */
+  async load(prefixes: readonly LimitedPrefix[], maxDeletedKeys: number, count: RangeCounter): Promise<void> {
+    if (this.#bytes > maxCacheBytes) {
+      this.#usageByPrefix.clear()
+      this.#prefixLengthsByStore.clear()
+      this.#bytes = 0
+    }
+    for (const { store, name, quota } of prefixes) {
+      const neededKeys = quota.maxKeys + maxDeletedKeys
+      const cached = this.#usageByPrefix.get(name)
+      if (cached !== undefined && (cached.isComplete || cached.keys > neededKeys)) continue
+      const bounds = recordRangeWithPrefix(store, keyOfRecord(Buffer.from(name, 'latin1')))
+      // The count goes twice as far as needed, because every delete would otherwise cause another count.
+      this.#usageByPrefix.set(name, await count(bounds, 2 * neededKeys))
+      const lengths = this.#prefixLengthsByStore.get(store) ?? new Set<number>()
+      this.#prefixLengthsByStore.set(store, lengths.add(name.length))
+      this.#bytes += bytesPerEntry + name.length
+    }
+  }
+
+  /**
+   * Returns the usage of a loaded prefix, or undefined if it has more keys than its quota. No outcome may
+   * depend on the numbers then, because members stop counting at different rows.
+   */
+  usageOf({ name, quota }: LimitedPrefix): Readonly<PrefixUsage> | undefined {
+    const usage = this.#usageByPrefix.get(name)
+    assert(usage !== undefined, 'A prefix must be counted before its quota is checked')
+    if (usage.keys > quota.maxKeys) return undefined
+    assert(usage.isComplete, 'An incomplete count must stay above the quota')
+    return usage
+  }
+
+  hasPrefixesIn(store: number): boolean {
+    return this.#prefixLengthsByStore.has(store)
+  }
+
+  /** Adds the change of one record to the prefixes that contain the record. */
+  recordChange(store: number, name: string, delta: { readonly keys: number; readonly bytes: number }): void {
+    if (delta.keys === 0 && delta.bytes === 0) return
+    this.#visitPrefixesOf(store, name, (usage) => {
+      usage.keys += delta.keys
+      usage.bytes += delta.bytes
+    })
+  }
+
+  /**
+   * Call this for each row of a deleted range. Only the size of the whole range is known, so a prefix that
+   * contains just a part of the range is forgotten.
+   */
+  recordRangeDelete(store: number, name: string, range: DeletedRows): void {
+    this.#visitPrefixesOf(store, name, (usage, prefix) => {
+      if (!areAllUnderPrefix(range, prefix)) this.#usageByPrefix.delete(prefix)
+      else if (name === range.rowNames[0]) {
+        usage.keys -= range.rowNames.length
+        usage.bytes -= range.bytes
+      }
+    })
+  }
+
+  #visitPrefixesOf(store: number, name: string, visit: (usage: PrefixUsage, prefix: string) => void): void {
+    for (const length of this.#prefixLengthsByStore.get(store) ?? []) {
+      if (length > name.length) continue
+      const prefix = name.slice(0, length)
+      const usage = this.#usageByPrefix.get(prefix)
+      if (usage !== undefined) visit(usage, prefix)
+    }
+  }
+}
