@@ -9,6 +9,7 @@
 //          stores: [{ store: default, prefix: "examples/carts/{sub}/" }]
 //          forget: 1h
 //          share: 1%
+//          quota: { maxKeys: 1000, maxBytes: 1MiB }
 //
 // 2. npm run trivet -- token create carts --store default --prefix examples/carts/ --mint > /dev/null
 // 3. npx node examples/carts/server.ts

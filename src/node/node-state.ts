@@ -1,7 +1,7 @@
 // The read-only view of the replicated state that a node offers to the service. The view is empty until the
 // node has a state. It never goes back to an older state, even if a repair replaces the state machine.
 
-import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
+import type { AuditPage, ResolvedAuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { failureOf } from '../store/engine/failure.ts'
 import { isExpired } from '../store/model/expiry.ts'
@@ -284,7 +284,7 @@ export class NodeState implements LocalState {
     return this.#requireMachine().garbage.hasExpiredLease(this.#leaderClock.leaderTime)
   }
 
-  audit(query: AuditQuery<number>): AuditPage<number> {
+  audit(query: ResolvedAuditQuery): AuditPage<number> {
     return this.#requireMachine().catalog.audit(query)
   }
 

@@ -33,6 +33,12 @@ export const auditPageLimits = { defaultEntries: 100, entries: 1000 } as const
 
 export type AuditDetails = Readonly<Record<string, string | number | boolean>>
 
+/** A query as a node runs it. */
+export type ResolvedAuditQuery = AuditQuery<number> & {
+  /** If `by` is the plain name of a subject: the name of that subject's token, which matches too. */
+  readonly subjectToken?: string | undefined
+}
+
 export type AuditQuery<Time> = {
   /** Only entries of the token with this name. */
   readonly by?: string | undefined

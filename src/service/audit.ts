@@ -14,7 +14,7 @@ import {
   type RawAuditDetails,
   toAuditDetails,
 } from '../store/model/audit.ts'
-import { ServicePart } from './context.ts'
+import { type ServiceContext, ServicePart, type SubjectLookup } from './context.ts'
 import { parsePoint } from './input/point.ts'
 import { checkLimit } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -31,6 +31,13 @@ type ActionToRecord = {
 }
 
 export class Audit extends ServicePart {
+  readonly #tokenNameOf: SubjectLookup
+
+  constructor(context: ServiceContext, tokenNameOf: SubjectLookup) {
+    super(context)
+    this.#tokenNameOf = tokenNameOf
+  }
+
   /**
    * Reads one page of the audit log, which only admins may do. `since` is a time with a zone, or a duration
    * before now. On return, the reservation covers the memory of the page.
@@ -48,9 +55,10 @@ export class Audit extends ServicePart {
     if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
       throw invalid('before', 'before must be the id of an entry')
     const since = query.since === undefined ? undefined : parseSince(query.since, this.node.time)
+    const subjectToken = by && (await this.#tokenNameOf(by))
     await reservation?.resize(jsonCost(auditPageBytes), permit)
     requireRole((await this.auth.reauthorize(permit)).token, 'admin')
-    return this.node.audit.read({ by, action, store, since, before, limit })
+    return this.node.audit.read({ by, subjectToken, action, store, since, before, limit })
   }
 
   /**

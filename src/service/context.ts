@@ -12,6 +12,9 @@ export type ServiceContext = {
   readonly clock: Clock
 }
 
+/** Finds the token of a subject by its plain name. See `JwtLogins.tokenNameOf`. */
+export type SubjectLookup = (plainName: string) => Promise<string | undefined>
+
 export abstract class ServicePart {
   protected readonly node: NodeApi
   protected readonly auth: Authorizer

@@ -13,7 +13,7 @@ import {
 } from '../store/model/history.ts'
 import { selfStoreName } from '../store/model/namespaces.ts'
 import type { HistoryQuery, HistoryResults } from '../store/model/reads.ts'
-import { ServicePart } from './context.ts'
+import { type ServiceContext, ServicePart, type SubjectLookup } from './context.ts'
 import { checkBounds, checkKey } from './limits.ts'
 import { readHistory } from './past-state.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -43,6 +43,13 @@ const itemOverheadBytes = 400
  * enough.
  */
 export class History extends ServicePart {
+  readonly #tokenNameOf: SubjectLookup
+
+  constructor(context: ServiceContext, tokenNameOf: SubjectLookup) {
+    super(context)
+    this.#tokenNameOf = tokenNameOf
+  }
+
   changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
     return this.#readPage(permit, { ...query, type: 'changes', store: permit.namespace }, options)
   }
@@ -113,6 +120,7 @@ export class History extends ServicePart {
     if (keysAndPrefixes.length > 1) throw invalid('key', 'key and prefix must not be given together')
     if (key !== undefined) checkKey(key, this.limits)
     checkBounds({ prefix }, this.limits)
+    const subjectToken = query.by && (await this.#tokenNameOf(query.by))
     const maxItemBytes = this.limits.keyBytes + (values ? 2 * permit.maxValueBytes : 0)
     const reservedBytes = costOf(
       Math.min(limit * maxItemBytes, historyPageBytes + maxItemBytes) + limit * itemOverheadBytes,
@@ -121,7 +129,10 @@ export class History extends ServicePart {
       await reservation.resize(reservedBytes, permit)
       requireReadAccessToRanges(await this.auth.reauthorize(permit), keysAndPrefixes)
     }
-    const page = readHistory(this.node.state, query, { clock: this.clock, signal: permit.signal })
+    const page = readHistory(this.node.state, subjectToken ? { ...query, subjectToken } : query, {
+      clock: this.clock,
+      signal: permit.signal,
+    })
     return reservation?.keepReservedDuring(page) ?? page
   }
 }

@@ -88,13 +88,15 @@ export function createService(options: ServiceOptions): Service {
   const auth = new Authorizer(node, { limits, initialTokens: tokens, clock })
   budget.groupTokensBy((tokenHash) => auth.resourceConsumerKeyOf(tokenHash))
   const context = { node, auth, limits, clock }
-  const audit = new Audit(context)
+  const tokenNameOf = (plainName: string) => jwtLogins.tokenNameOf(plainName)
+  const audit = new Audit(context, tokenNameOf)
   const admin = new Admin(context, audit)
+  const jwtLogins: JwtLogins = new JwtLogins(context, admin, logins)
   const rangeLimit = new RangeDeleteLimit(context, budget)
   const keyServices = {
     reads: new Reads(context),
     writes: new Writes(context, rangeLimit),
-    history: new History(context),
+    history: new History(context, tokenNameOf),
   }
   const undoContext = { ...context, ...keyServices, audit }
   return {
@@ -103,7 +105,7 @@ export function createService(options: ServiceOptions): Service {
     limits,
     budget,
     auth,
-    logins: new JwtLogins(context, admin, logins),
+    logins: jwtLogins,
     transactions: new Transactions(context, rangeLimit),
     leases: new Leases(context),
     admin,

@@ -15,7 +15,7 @@ import type {
   WatchQuery,
 } from '../node/node-api.ts'
 import { reportOf, type WaitOptions } from '../node/node-api.ts'
-import type { AuditQuery } from '../protocol/audit.ts'
+import type { ResolvedAuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
 import { requireTrivetError } from '../service/refusals.ts'
@@ -385,7 +385,7 @@ export class NodeHost {
       checkLogin: (check: LoginCheck) => node.checkLogin(check),
       realTime: () => node.realTime(),
       recordAudit: (report: TokenReport) => node.audit.record(report),
-      readAudit: (query: AuditQuery<number>) => node.audit.read(query),
+      readAudit: (query: ResolvedAuditQuery) => node.audit.read(query),
       addUsage: (delta: UsageDelta) => node.usage.add(delta),
       gatherUsage: (limit: number) => node.usage.gather(limit),
       report: (name: keyof NodeReports) => reportOf(node, name),

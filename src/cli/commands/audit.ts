@@ -24,7 +24,7 @@ type AuditOptions = ConnectionOptions &
 
 export function addAuditCommand(program: Command): void {
   withConnectionFlags(program.command('audit'))
-    .option('--by <token>', 'only actions of the token with this name')
+    .option('--by <token>', 'only actions of this token, or RULE:SUBJECT')
     .addOption(new Option('--action <action>', 'only this action').choices(auditActions))
     .option('--store <name>', 'only actions on this store')
     .option('--since <time>', 'a duration such as 30m, or a time with a zone')

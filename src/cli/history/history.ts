@@ -46,7 +46,7 @@ export function addHistoryCommands(program: Command): void {
     .addOption(prefixOption('all keys with this prefix, instead of one key'))
     .option('--from <point>', `only changes after this point: ${historyPointHelp}`, parseHistoryPoint)
     .option('--to <point>', 'only changes up to this point', parseHistoryPoint)
-    .option('--by <token>', 'only changes by the token with this name')
+    .option('--by <token>', 'only changes by this token, or RULE:SUBJECT')
     .option('--include-minted', 'with --by: also changes by the tokens that it has minted')
     .option(
       '--limit <number>',

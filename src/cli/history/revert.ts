@@ -45,7 +45,7 @@ export function addRevertCommand(program: Command): void {
     .addOption(new Option('--key <key>', 'revert this key').conflicts('all'))
     .option('--all', 'revert the whole store')
     .requiredOption('--to <point>', historyPointHelp, parseHistoryPoint)
-    .option('--by <token>', 'undo only the changes of the token with this name')
+    .option('--by <token>', 'undo only the changes of this token, or RULE:SUBJECT')
     .option('--include-minted', 'with --by: also those of the tokens that it has minted')
     .option(
       '--as-of <revision>',

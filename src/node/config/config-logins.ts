@@ -192,6 +192,7 @@ function readQuota(
   field: ConfigValue,
   grants: readonly Grant[],
 ): UserQuota | undefined {
+  reader.recordKeyUnknownToPreviousRelease(field)
   const fields = reader.isPresent(field) ? reader.fields(field, ['maxKeys', 'maxBytes']) : undefined
   if (fields === undefined) return undefined
   if (!reader.isPresent(fields.maxKeys) || !reader.isPresent(fields.maxBytes))

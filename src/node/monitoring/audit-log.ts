@@ -2,7 +2,7 @@
 // no command of their own, and reads pages of entries (`safety.md`, rule 35).
 
 import type { Logger } from 'pino'
-import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
+import type { AuditPage, ResolvedAuditQuery } from '../../protocol/audit.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import {
@@ -24,7 +24,7 @@ export type AuditApi = {
    */
   record(report: TokenReport): Promise<void>
   /** Reads a page of audit entries. Rejects with `not-ready` while the node has no state. */
-  read(query: AuditQuery<number>): Promise<AuditPage<number>>
+  read(query: ResolvedAuditQuery): Promise<AuditPage<number>>
 }
 
 type AuditLogOptions = {
@@ -32,7 +32,7 @@ type AuditLogOptions = {
     readonly commandVersion: number
     execute(command: Command, wait: { readonly deadline: number }): Promise<{ readonly outcome: Outcome }>
   }
-  readonly read: (query: AuditQuery<number>) => AuditPage<number>
+  readonly read: (query: ResolvedAuditQuery) => AuditPage<number>
   readonly clock: Clock
   readonly logger: Pick<Logger, 'info' | 'warn'>
 }
@@ -66,7 +66,7 @@ export class AuditLog implements AuditApi {
     this.#options = options
   }
 
-  async read(query: AuditQuery<number>): Promise<AuditPage<number>> {
+  async read(query: ResolvedAuditQuery): Promise<AuditPage<number>> {
     return this.#options.read(query)
   }
 

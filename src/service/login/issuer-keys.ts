@@ -86,6 +86,13 @@ export class IssuerKeys {
     return this.#lastFetchError
   }
 
+  /** Returns the `iss` of this issuer's JWTs. Only Kubernetes must be asked, which may reject. */
+  async issuerClaim(): Promise<string> {
+    const issuer = this.#issuer
+    if (issuer.type === 'kubernetes') return (this.#cachedKeySet ?? (await this.currentKeys())).issuer
+    return issuer.type === 'keys' ? issuer.iss : issuer.url
+  }
+
   /**
    * Returns the issuer's keys, and fetches them first if the cached keys are too old. If there are no usable
    * keys, it rejects with the error of the last fetch.

@@ -13,7 +13,7 @@ import { requireTrivetError } from '../refusals.ts'
 import { explanationOf } from './explanation.ts'
 import { IssuerKeys } from './issuer-keys.ts'
 import { printableJson } from './printable-json.ts'
-import type { SubjectToken } from './subject.ts'
+import { type SubjectToken, tokenOfSubject } from './subject.ts'
 import { type JwtVerification, JwtVerifier } from './verifier.ts'
 
 const noSuchRuleReason = 'this node has no such rule'
@@ -119,6 +119,25 @@ export class JwtLogins extends ServicePart {
       if (code !== 'access-denied' && code !== 'not-ready') throw error
       return explanationOf({ type: code === 'not-ready' ? 'undecided' : 'refused', reason: detail })
     }
+  }
+
+  /**
+   * Returns the name of the token that `RULE:SUBJECT` stands for, or undefined if there is no such rule. The
+   * name is computed, because the readable parts of two subjects' names may be equal.
+   */
+  async tokenNameOf(plainName: string): Promise<string | undefined> {
+    const [, ruleName = '', subject = ''] = /^([^:]+):([^\p{Cs}]+)$/u.exec(plainName) ?? []
+    const activeRule = this.#rulesByName.get(ruleName)
+    // A token's full name must keep working while its issuer is unreachable.
+    if (activeRule === undefined || /~[\w-]{22}$/.test(subject)) return undefined
+    const iss = await activeRule.issuerKeys.issuerClaim().catch((cause: unknown) => {
+      throw new TrivetError(
+        'not-ready',
+        `The issuer of the login rule ${ruleName} does not answer: give the token's full name`,
+        { cause },
+      )
+    })
+    return tokenOfSubject(activeRule.rule, { iss, subject }).name
   }
 
   /**

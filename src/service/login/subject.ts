@@ -26,7 +26,14 @@ export type SubjectToken = {
  * `sub` is not acceptable; the message is meant for the operator.
  */
 export function subjectTokenOf(rule: LoginRule, claims: Claims): SubjectToken {
-  const subject = subjectOf(claims, rule.grants)
+  return tokenOfSubject(rule, { iss: claims['iss'], subject: subjectOf(claims, rule.grants) })
+}
+
+/** Like `subjectTokenOf`, but does not check the subject, which must only be well-formed Unicode. */
+export function tokenOfSubject(
+  rule: LoginRule,
+  { iss, subject }: { readonly iss: unknown; readonly subject: string },
+): SubjectToken {
   const grants = rule.grants.map((grant) =>
     grant.prefix === undefined ? grant : { ...grant, prefix: fillInSubject(grant.prefix, subject) },
   )
@@ -39,11 +46,7 @@ export function subjectTokenOf(rule: LoginRule, claims: Claims): SubjectToken {
   // The hash in the token's name also covers the URL of the signing keys, because two issuers may use the
   // same `iss`, as two Kubernetes clusters do.
   const keySetUrls = rule.issuer.type === 'keys' ? [rule.issuer.keys] : []
-  const digest = hash(
-    'sha256',
-    JSON.stringify([claims['iss'], subject, sortedGrantTexts, ...keySetUrls]),
-    'buffer',
-  )
+  const digest = hash('sha256', JSON.stringify([iss, subject, sortedGrantTexts, ...keySetUrls]), 'buffer')
   const nameSuffix = `~${digest.toString('base64url', 0, 16)}`
   // Slashes are replaced, because the name is part of the URL path that revokes the token, and proxies may
   // refuse or normalize slashes.

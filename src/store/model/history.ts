@@ -53,6 +53,8 @@ export type ChangeFilter = {
   /** Selects changes after this point. Default: the beginning of the history. */
   readonly from?: HistoryPoint | undefined
   readonly by?: string | undefined
+  /** If `by` is the plain name of a subject: the name of that subject's token, which matches too. */
+  readonly subjectToken?: string | undefined
   /** Makes `by` also match the tokens that the named token has minted. */
   readonly includeMinted?: boolean | undefined
   readonly values: boolean

@@ -69,8 +69,17 @@ export function nameOfAuthor(author: string | undefined): string | undefined {
 /** Whether the token `by` made a change. With `includeMinted`, the tokens that `by` has minted match too. */
 export function isAuthor(
   author: string | undefined,
-  { by, includeMinted }: { readonly by?: string | undefined; readonly includeMinted?: boolean | undefined },
+  {
+    by,
+    subjectToken,
+    includeMinted,
+  }: {
+    readonly subjectToken?: string | undefined
+    readonly by?: string | undefined
+    readonly includeMinted?: boolean | undefined
+  },
 ): boolean {
+  if (subjectToken !== undefined && nameOfAuthor(author) === subjectToken) return true
   return includeMinted === true
     ? author?.split('\n').includes(by ?? '') === true
     : nameOfAuthor(author) === by

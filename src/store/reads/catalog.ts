@@ -1,7 +1,7 @@
 // Reads the tables that the state keeps in memory: tokens, stores, leases and the audit log. `LocalState`
 // documents the methods that it shares with this class.
 
-import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
+import type { AuditPage, ResolvedAuditQuery } from '../../protocol/audit.ts'
 import type { AppliedState } from '../apply/apply.ts'
 import { supports } from '../model/features.ts'
 import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
@@ -99,7 +99,7 @@ export class Catalog {
     return { ...this.#appliedState.leases.totalUsage }
   }
 
-  audit(query: AuditQuery<number>): AuditPage<number> {
+  audit(query: ResolvedAuditQuery): AuditPage<number> {
     return {
       ...this.#appliedState.audit.page(query),
       recording: supports(this.#appliedState.commandVersion, 'audit'),

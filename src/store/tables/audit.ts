@@ -1,7 +1,12 @@
 // Stores the audit log: keeps its entries in memory, produces their rows, and evicts old entries
 // (`safety.md`, rule 35).
 
-import { type AuditEntry, type AuditPage, type AuditQuery, auditPageLimits } from '../../protocol/audit.ts'
+import {
+  type AuditEntry,
+  type AuditPage,
+  auditPageLimits,
+  type ResolvedAuditQuery,
+} from '../../protocol/audit.ts'
 import type { Row } from '../engine/overlay.ts'
 import { type AuditRecord, auditPageBytes } from '../model/audit.ts'
 import type { Limits } from '../model/limits.ts'
@@ -75,7 +80,7 @@ export class AuditTable {
     return record
   }
 
-  page(query: AuditQuery<number>): Omit<AuditPage<number>, 'recording'> {
+  page(query: ResolvedAuditQuery): Omit<AuditPage<number>, 'recording'> {
     const { limit = auditPageLimits.defaultEntries } = query
     const entries: AuditEntry<number>[] = []
     let pageBytes = 0
@@ -132,11 +137,14 @@ function quotaGroupsOf({
   ]
 }
 
-function matches(record: StoredRecord, { by, action, store, since, before }: AuditQuery<number>): boolean {
+function matches(
+  record: StoredRecord,
+  { by, subjectToken, action, store, since, before }: ResolvedAuditQuery,
+): boolean {
   return (
     (before === undefined || record.id < before) &&
     (since === undefined || record.time >= since) &&
-    (by === undefined || record.token === by) &&
+    (by === undefined || record.token === by || record.token === subjectToken) &&
     (action === undefined || record.action === action) &&
     (store === undefined || record.store === store)
   )

@@ -144,3 +144,17 @@ it("gives a user a new secret at the next login after the login rule's per-user 
   expect(await logIn('run0', { share: 10 })).toMatchObject({ isNew: false })
   expect(fixture.warnings).toEqual([expect.stringContaining('another "share"')])
 })
+
+it('a rule with a quota admits nobody before the upgrade, and a changed quota applies from the next login', async () => {
+  const { fixture, logIn } = await fullRule(2)
+  const quota = { maxKeys: 1, maxBytes: 1 }
+  fixture.commandVersion = 10
+  await expect(logIn('run0', { quota })).rejects.toMatchObject({
+    code: 'not-ready',
+    detail: expect.stringContaining('"quota"'),
+  })
+  fixture.commandVersion = 11
+  await logIn('run0', { quota })
+  expect(await logIn('run0', { quota })).toMatchObject({ isNew: false })
+  expect(await logIn('run0', { quota: { ...quota, maxKeys: 2 } })).toMatchObject({ isNew: true })
+})

@@ -26,13 +26,18 @@ function start(): Promise<RestCluster> {
     ...rules.map((name) => issuer.rule(name)),
     issuer.rule('short', { ttl: 3000 }),
     issuer.rule('users', { share: 10 }),
+    issuer.rule('small', { quota: { maxKeys: 5, maxBytes: 1000 } }),
   ]
   const principal = {
     type: 'component',
     grants: [{ store: 'default', access: 'read-write' }],
     mint: true,
   } as const
-  const minters = ['web', 'short', 'users'].map((name) => ({ name, hash: hashSecret(name), principal }))
+  const minters = ['web', 'short', 'users', 'small'].map((name) => ({
+    name,
+    hash: hashSecret(name),
+    principal,
+  }))
   const tokens = [
     { name: 'admin', hash: hashSecret(token), principal: { type: 'admin' } } as const,
     ...minters,
@@ -79,6 +84,75 @@ it('a login writes no entry into the audit log', async () => {
   const { entries } = await admin.audit()
   expect(await statusOf((await post('web'))['secret'])).toBe(200)
   expect((await admin.audit()).entries).toEqual(entries)
+})
+
+it('a user who writes at all nodes at once gets exactly the quota, and takes nothing from others', async () => {
+  const errors = await Promise.all(
+    endpoints.map(async (url, node) => {
+      await using eve = loginOf('small', 'eve', { endpoints: [url] })
+      const writes = Array.from({ length: 10 }, (_, n) =>
+        eve.store('default').set(`users/eve/${node}${n}`, 'v'),
+      )
+      return (await Promise.allSettled(writes)).flatMap((write) =>
+        write.status === 'rejected' ? [write.reason] : [],
+      )
+    }),
+  )
+  const detail = "The write would exceed this user's quota of 5 keys, with 5 in use: delete keys"
+  expect(errors.flat()).toMatchObject(Array(25).fill({ code: 'quota-exceeded', limit: 5, actual: 5, detail }))
+  await using eva = loginOf('small', 'eva')
+  await eva.store('default').set('users/eva/k', 'v')
+})
+
+it('each user and bot of an app has its own quota, which counts existing keys and survives a restore', async () => {
+  const user = await admin.mintToken({ name: 'todo-user', app: 'todo', user: 'x' })
+  const bot = await admin.mintToken({ name: 'todo-bot', app: 'todo', bot: 'x' })
+  const put = async ({ secret }: { secret: string }, key: string) =>
+    (
+      await fetch(`${nodes.next()}/plugins/com.mattermost.apps/api/v1/kv/${key}`, {
+        method: 'PUT',
+        headers: { authorization: `Bearer ${secret}` },
+        body: '1',
+      })
+    ).status
+  await put(user, 'a')
+  const userQuota = { maxKeys: 1, maxBytes: 1024 }
+  await expect(
+    admin.updateApp('todo', { userQuota: { ...userQuota, maxKeys: 50_001 } }),
+  ).rejects.toMatchObject({ field: 'userQuota' })
+  await admin.updateApp('todo', { userQuota })
+  await admin.updateApp('todo', { maxKeys: 10 })
+  expect([await put(user, 'b'), await put(user, 'a'), await put(bot, 'a'), await put(bot, 'b')]).toEqual([
+    409, 200, 200, 409,
+  ])
+
+  await using restored = await start()
+  const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/octet-stream' }
+  const body = await (await fetch(`${nodes.next()}/v1/backup`, { headers })).arrayBuffer()
+  await fetch(`${restored.next()}/v1/restore`, { method: 'POST', headers, body })
+  expect((await ask(restored.next(), 'GET', '/v1/apps', { token })).json).toMatchObject({
+    apps: [{ userQuota }],
+  })
+
+  await admin.updateApp('todo', { userQuota: null })
+  expect(await put(user, 'b')).toBe(200)
+})
+
+it('`by` finds a subject by its plain name, and no other subject whose token has a similar name', async () => {
+  const common = `a+${'x'.repeat(40)}`
+  const store = admin.store('default')
+  const { revision } = await store.set('before', 'v')
+  for (const sub of [`${common}1`, `${common}2`]) {
+    await using user = loginOf('web', sub)
+    await user.store('default').set(`users/${sub}/k`, 'v')
+    await user.store('default').set(`users/${sub}/old`, 'v')
+    await user.store('default').deleteRange({ prefix: `users/${sub}/o` })
+  }
+  const by = `web:${common}1`
+  expect((await admin.audit({ by })).entries).toHaveLength(1)
+  expect(await Array.fromAsync(store.history({ prefix: 'users/', by }))).toHaveLength(3)
+  await store.revert({ prefix: 'users/', to: revision, by })
+  expect(await Array.fromAsync(store.getKeys({ prefix: `users/${common}` }))).toEqual([`users/${common}2/k`])
 })
 
 describe("the parent token of a login rule, from which users' tokens are created", () => {

@@ -24,6 +24,14 @@ const web = {
 }
 const withPrefix = (prefix: string) => ({ stores: [{ store: 'default', prefix }] })
 
+it('the quota of a login rule is parsed, and is noted as unknown to the previous release', () => {
+  expect(read(JSON.stringify([{ ...web, quota: { maxKeys: 9, maxBytes: '1KiB' } }]))).toMatchObject({
+    errors: [],
+    newKeys: [expect.stringContaining('quota')],
+    rules: [{ quota: { maxKeys: 9, maxBytes: 1024 } }],
+  })
+})
+
 it('a login rule in cluster.yml is parsed with its defaults, and claim values such as 007 stay strings', () => {
   const text =
     '- { name: pods, issuer: kubernetes, audience: a, require: { id: 007, ref: [a, b] }, stores: [carts], forget: 1h, share: 0.5% }'
@@ -94,6 +102,10 @@ it.each<[object, string]>([
   [{ keys: 'http://id.invalid/keys' }, 'keys: expected an https URL'],
   [{ keys: 'https://id.invalid/keys', issuer: 'kubernetes' }, 'issuer: expected the iss'],
   [{ ttl: '2h' }, 'ttl: expected a duration from 1s to 1h'],
+  [{ quota: { maxKeys: 1 } }, 'quota: expected both limits'],
+  [{ quota: { maxKeys: 50_001, maxBytes: 1 } }, 'quota.maxKeys: expected'],
+  [{ quota: { maxKeys: 1, maxBytes: 0 } }, 'quota.maxBytes: expected a size'],
+  [{ quota: { maxKeys: 1, maxBytes: 1 }, require: { a: 'b' }, stores: ['all'] }, 'quota: expected {sub}'],
   [{ share: '0%' }, 'share: expected a percentage'],
   [{ share: '100.1%' }, 'share: expected a percentage'],
   [{ share: 1 }, 'share: expected a percentage'],

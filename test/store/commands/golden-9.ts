@@ -1,4 +1,4 @@
-// Logs with the commands and rules of versions 9 and 10. `golden-9.txt` has the bytes and digests that
+// Logs with the commands and rules of versions 9 to 11. `golden-9.txt` has the bytes and digests that
 // release `c5e76142` produced for the log of version 9.
 
 import type { Command } from '../../../src/store/model/commands.ts'
@@ -54,3 +54,22 @@ export const logOfVersion10: readonly GoldenStep[] = [
   ...logOfVersion9,
   ...ofVersion10.map((command) => ({ command, understood: 10 })),
 ]
+
+const quota = { maxKeys: 1, maxBytes: 10 }
+const bot = { type: 'app', app: 'polls', holder: { type: 'bot', id: 'b' } } as const
+
+const ofVersion11: readonly Command[] = [
+  switchOfVersion,
+  { ...login, name: 'ann', hash: ann, quota },
+  set('cart/a', 'v', { token: ann }),
+  set('cart/b', 'v', { token: ann }),
+  set('cart/a', 'too long', { token: ann }),
+  { type: 'mintToken', token: admin, minted: { name: 'polls', hash: 'p'.repeat(43), principal: bot } },
+  { type: 'updateApp', token: admin, app: 'polls', changes: { userQuota: quota } },
+  { type: 'updateApp', token: admin, app: 'polls', changes: { userQuota: null } },
+]
+
+export const logOfVersion11: readonly GoldenStep[] = ofVersion11.map((command) => ({
+  command,
+  understood: 11,
+}))

@@ -6,7 +6,7 @@ import { readerOf } from '../../../src/store/rows/layout.ts'
 import { applyGoldenLog, logOfVersion5 } from './golden.ts'
 import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
-import { logOfVersion9, logOfVersion10 } from './golden-9.ts'
+import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 
 it.each([
   { version: 5, log: logOfVersion5, file: 'golden.txt' },
@@ -15,6 +15,7 @@ it.each([
   { version: 8, log: logOfVersion8, file: 'golden-8.txt' },
   { version: 9, log: logOfVersion9, file: 'golden-9.txt' },
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },
+  { version: 11, log: logOfVersion11, file: 'golden-11.txt' },
 ])(
   'a fixed log still gives the command bytes, outcomes and digests in its golden file (rule 21): version $version',
   async ({ log, file }) => {

@@ -34,7 +34,7 @@ export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProp
       <div class="bar filters">
         <ChoiceButtons label="Show" optionLabels={viewLabels} selected={view} onSelect={setView} />
         <Field label="Prefix" value={prefix} setValue={setPrefix} placeholder="all keys" />
-        <Field label="Token" value={by} setValue={setBy} placeholder="any" />
+        <Field label="Token" value={by} setValue={setBy} placeholder="any, or rule:subject" />
         {root.mayWrite && (
           <button type="button" onClick={() => setRevertDialogFields({ prefix, by, to: '' })}>
             Revert…

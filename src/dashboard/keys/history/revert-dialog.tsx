@@ -46,7 +46,12 @@ export function RevertDialog({
         required
         placeholder="4711, 30m or 2027-01-31T12:00:00Z"
       />
-      <Field label="Only changes by the token" value={by} setValue={setBy} placeholder="any" />
+      <Field
+        label="Only changes by the token"
+        value={by}
+        setValue={setBy}
+        placeholder="any, or rule:subject"
+      />
     </UndoDialog>
   )
 }
