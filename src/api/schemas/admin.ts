@@ -53,7 +53,7 @@ export const SettingsPatch = closedObject(
     maxKeys: optionalOrNull(MaxKeys),
     // Stores share this schema, because generated clients have its name in their method for apps.
     userQuota: optionalOrNull(
-      closedObject({ maxKeys: MaxKeys, maxBytes: MaxBytes }, 'NewUserQuota', {
+      closedObject({ maxKeys: MaxKeys, maxBytes: MaxBytes }, 'UserQuotaRequest', {
         description: 'Only for an app: the quota of each user and bot',
       }),
     ),

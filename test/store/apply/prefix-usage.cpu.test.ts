@@ -64,7 +64,7 @@ function drawWrite(random: Random, prefix: string, token: string): Command {
       store,
       key: key(),
       value: Buffer.alloc(random.pick([1, 9, 900, 2500]), '1'),
-      contentType: '',
+      contentType: 'text/plain',
     }) as const
   const remove = () => ({ type: 'delete', store, key: key() }) as const
   const part = bytes(prefix + random.pick(['', '1', '2']))
