@@ -1,6 +1,6 @@
 // The manual's recipe for browsers on three nodes with two threads each: `node bench/user-quota.ts`.
 //
-// One user floods all nodes while another user writes. Then writes with and without a quota are timed.
+// Writes with and without a quota are timed. Then one user floods all nodes while another user writes.
 
 import assert from 'node:assert/strict'
 import { execSync } from 'node:child_process'
@@ -45,12 +45,15 @@ async function flood(sub: string, valueBytes: number): Promise<void> {
   const counts: Record<string, number> = {}
   const end = performance.now() + 5000
   let writeCount = 0
+  let slowestMs = 0
   const repeat = async (who: string, write: (n: number) => Promise<unknown>) => {
     while (performance.now() < end) {
+      const start = performance.now()
       const outcome = await write(writeCount++).then(
         () => 'ok',
         (error) => (error instanceof TrivetError ? error.code : String(error)),
       )
+      if (who === 'ann') slowestMs = Math.max(slowestMs, Math.round(performance.now() - start))
       counts[`${who} ${outcome}`] = (counts[`${who} ${outcome}`] ?? 0) + 1
     }
   }
@@ -71,7 +74,9 @@ async function flood(sub: string, valueBytes: number): Promise<void> {
   await Promise.all([...writers, repeat('ann', (n) => ann.set(`users/ann/${n % 500}`, 'v'))])
   const keys = await Array.fromAsync(admin.store('shop').getKeys({ prefix }))
   const bytes = keys.reduce((sum, key) => sum + key.length + valueBytes, 0)
-  print(`values of ${valueBytes} B: ${keys.length} keys, ${bytes} bytes; ${JSON.stringify(counts)}`)
+  print(
+    `values of ${valueBytes} B: ${keys.length} keys, ${bytes} bytes; ${JSON.stringify(counts)}; Ann's slowest write: ${slowestMs} ms`,
+  )
 }
 
 async function cpuOfNodes(): Promise<number> {
@@ -81,7 +86,7 @@ async function cpuOfNodes(): Promise<number> {
 
 async function timeWrites(store: Store): Promise<string> {
   const [cpu, start] = [await cpuOfNodes(), performance.now()]
-  const [writers, rounds] = [100, 200]
+  const [writers, rounds] = [100, 100]
   const writer = async (_: unknown, key: number) => {
     for (let n = 0; n < rounds; n++) await store.set(`users/bob/${key}`, 'v'.repeat(n))
   }
@@ -91,9 +96,9 @@ async function timeWrites(store: Store): Promise<string> {
 }
 
 print(`quota: ${JSON.stringify(quota)}`)
-await flood('mallory', 10)
-await flood('trudy', 60_000)
 const limited = logIn('bob', cluster.urls).store('shop')
 const unlimited = logIn('bob', cluster.urls, 'free').store('free')
 for (let round = 0; round < 4; round++)
   print(`with a quota: ${await timeWrites(limited)}; without: ${await timeWrites(unlimited)}`)
+await flood('mallory', 10)
+await flood('trudy', 60_000)
