@@ -375,13 +375,13 @@ export class RaftCluster {
     const message = this.network.take(from, to, at)
     const { raft, senders } = this.node(to)
     const { incarnation, identity } = this.node(from).disk
-    const sender = this.#senders.get(message) ?? { incarnation, identity }
+    const sender = this.#senders.get(message) ?? { incarnation, log: identity }
     if (raft === undefined || !this.#input(to, () => acceptsMessage(raft, senders, message, sender))) {
       this.#emit({ type: 'lost', message })
       return
     }
     this.#emit({ type: 'delivered', message })
-    this.#input(to, () => raft.step(message, sender.identity))
+    this.#input(to, () => raft.step(message, sender.log))
   }
 
   /** Drops the message at position `at`, or by default all messages in flight on the link. */
@@ -556,7 +556,7 @@ export class RaftCluster {
 
   #sent(node: RaftNode, message: Message): void {
     this.observer.sent(node, message)
-    this.#senders.set(message, { incarnation: node.disk.incarnation, identity: node.disk.identity })
+    this.#senders.set(message, { incarnation: node.disk.incarnation, log: node.disk.identity })
     const sent = this.network.send(message)
     this.#emit({ type: sent ? 'sent' : 'lost', message })
   }

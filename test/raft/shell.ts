@@ -1,20 +1,18 @@
-// A model of the decisions that a node makes around its Raft core: whose messages it passes on, which
-// membership changes a leader makes on its own, and when a log gets a new identity. It mirrors
-// `node/replica/replica.ts` and `node/members/automatic-membership-changer.ts`, without their clocks.
+// Connects the cores of these tests to the decisions that a node makes around its Raft core: whose messages it
+// passes on, which membership changes a leader makes on its own, and when a log gets a new identity. The
+// product's code makes each decision.
 
 import { pino } from 'pino'
 import { OutdatedLogDetector } from '../../src/node/members/own-log.ts'
 import { membersAtIndexOf } from '../../src/node/members/peer-configurations.ts'
-import { recordedLogIdentityAt } from '../../src/node/model/membership.ts'
-import { isDemotedSince, isEarlierIncarnation } from '../../src/raft/legacy/incarnations.ts'
-import type { IndexedConfiguration } from '../../src/raft/log.ts'
 import {
-  countsAsMember,
-  identifiedByLogId,
-  isRecordedLog,
-  isRegistered,
-  skipsIncarnationCheck,
-} from '../../src/raft/log-identity.ts'
+  classifySender,
+  demotionOf,
+  mayPromote,
+  withStartRegistered,
+} from '../../src/node/model/membership-rules.ts'
+import type { IndexedConfiguration } from '../../src/raft/log.ts'
+import { countsAsMember } from '../../src/raft/log-identity.ts'
 import { majority } from '../../src/raft/quorum.ts'
 import type { Raft } from '../../src/raft/raft.ts'
 import type {
@@ -28,7 +26,7 @@ import type {
 import type { RaftDisk } from './raft-node.ts'
 
 /** The incarnation and log identity that a process announces when it connects. */
-export type Sender = { readonly incarnation: number; readonly identity: LogIdentity }
+export type Sender = { readonly incarnation: number; readonly log: LogIdentity }
 
 /** The status that a member reports about its log. */
 export type Report = Pick<RaftStatus, 'identity' | 'rebuilding'>
@@ -44,12 +42,10 @@ export function acceptsMessage(
   sender: Sender,
 ): boolean {
   const { from } = message
-  const { incarnation, identity } = last.get(from) ?? sender
-  if (isEarlierIncarnation(raft.log.member(from), { incarnation: sender.incarnation, latest: incarnation }))
-    return skipsIncarnationCheck(message)
-  last.set(from, sender)
-  if (sender.incarnation !== incarnation || sender.identity.nonces[0] !== identity.nonces[0])
-    raft.onPeerRestarted(from)
+  const senderKind = classifySender(raft.log.member(from), message, { sender, lastSender: last.get(from) })
+  if (senderKind === 'refused') return false
+  if (senderKind !== 'tolerated') last.set(from, sender)
+  if (senderKind === 'restarted') raft.onPeerRestarted(from)
   return true
 }
 
@@ -58,9 +54,7 @@ export function acceptsMessage(
  * Only for a leader that names logs.
  */
 export function registered(member: Member, { identity, rebuilding }: Report): Member | undefined {
-  if (isRegistered(member, identity)) return undefined
-  if (member.log === undefined ? rebuilding !== undefined : !isRecordedLog(member, identity)) return undefined
-  return { ...member, log: recordedLogIdentityAt(0, identity) }
+  return withStartRegistered(member, { log: identity, rebuilding }, 0)
 }
 
 /**
@@ -72,17 +66,23 @@ export function demoted(
   { identity, rebuilding }: Report,
   recordsLogIds: boolean,
 ): Member | undefined {
-  if (rebuilding === undefined || identity.id === member.log?.id) return undefined
-  if (recordsLogIds) return { ...member, voter: false, log: recordedLogIdentityAt(0, identity) }
-  if (rebuilding === identifiedByLogId || isDemotedSince(member, rebuilding)) return undefined
-  return { ...member, voter: false, since: rebuilding }
+  const demotion = demotionOf(
+    member,
+    { log: identity, rebuilding },
+    { usesLogIdentities: recordsLogIds, index: 0 },
+  )
+  return demotion && { ...member, voter: false, ...demotion }
 }
 
 /** Returns the learner as a voter if its log is admitted. The caller checks whether it has caught up. */
-export function promoted(member: Member, report: Report, recordsLogIds: boolean): Member | undefined {
-  const isAdmitted =
-    report.rebuilding === undefined && (!recordsLogIds || isRecordedLog(member, report.identity))
-  return !member.voter && isAdmitted ? { ...member, voter: true } : undefined
+export function promoted(
+  member: Member,
+  { identity, rebuilding }: Report,
+  recordsLogIds: boolean,
+): Member | undefined {
+  return mayPromote(member, { log: identity, rebuilding }, recordsLogIds)
+    ? { ...member, voter: true }
+    : undefined
 }
 
 /** Replaces one member in the configuration. Undefined if no voter would be left. */

@@ -5,14 +5,7 @@
 // log (`safety.md`, rule 7). All of this follows from the configuration and the members' statuses, so the
 // next leader can continue.
 
-import { isDemotedSince } from '../../raft/legacy/incarnations.ts'
-import {
-  countsAsMember,
-  identifiedByLogId,
-  isRecordedLog,
-  isRegistered,
-  recordsLogIds,
-} from '../../raft/log-identity.ts'
+import { countsAsMember, recordsLogIds } from '../../raft/log-identity.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ChangeResult, Configuration, Member, MemberId } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
@@ -25,8 +18,8 @@ import {
   commonCommandVersion,
   composeConfiguration,
   type RequestedChange,
-  recordedLogIdentityAt,
 } from '../model/membership.ts'
+import { demotionOf, mayPromote, withStartRegistered } from '../model/membership-rules.ts'
 import type { StatusMessage } from '../transport.ts'
 
 /** The parts of a replica that the leader's automatic membership changes use. */
@@ -114,14 +107,13 @@ export class AutomaticMembershipChanger {
     const { replica, status, logInfo } = this.#deps
     const restartedIds: string[] = []
     const members = this.#configuration.members.map((member) => {
-      const { log, rebuilding } = status(member.peer) ?? {}
-      if (log === undefined || isRegistered(member, log)) return member
-      // Record a restart only if the member still has the log that the configuration knows. A member with a
-      // new log is demoted instead. If the configuration knows no log of the member yet, rely on the member
-      // to report whether it has lost its log.
-      if (member.log === undefined ? rebuilding !== undefined : !isRecordedLog(member, log)) return member
-      restartedIds.push(member.id)
-      return { ...member, log: recordedLogIdentityAt(replica.raft.log.lastIndex + 1, log) }
+      const registered = withStartRegistered(
+        member,
+        status(member.peer) ?? {},
+        replica.raft.log.lastIndex + 1,
+      )
+      if (registered !== undefined) restartedIds.push(member.id)
+      return registered ?? member
     })
     this.#hasUnrecordedRestart = restartedIds.length > 0
     if (!this.#hasUnrecordedRestart) return
@@ -200,6 +192,8 @@ export class AutomaticMembershipChanger {
     const promotions: AutomaticChange[] = []
     const { members } = this.#configuration
     const nextVersionByPeer = this.#nextVersions()
+    const usesLogIdentities = this.#usesLogIdentities
+    const index = this.#deps.replica.raft.log.lastIndex + 1
     for (const member of members) {
       const { peer } = member
       const status = this.#deps.status(peer)
@@ -209,9 +203,9 @@ export class AutomaticMembershipChanger {
           updates.push({ type: 'update', peer, http: member.http, p2p: member.p2p, commandVersion })
         continue
       }
-      const demotion = this.#demotionFor(member, status)
+      const demotion = demotionOf(member, status, { usesLogIdentities, index })
       if (demotion !== undefined) {
-        demotions.push(demotion)
+        demotions.push({ type: 'demote', peer, ...demotion })
         continue
       }
       // Keep the recorded address if the member reports an address that the other members cannot reach.
@@ -226,34 +220,10 @@ export class AutomaticMembershipChanger {
         updates.push({ type: 'update', peer, http, p2p, commandVersion })
       }
       const isCaughtUp = this.#catchUpByLearner.get(peer)?.isCaughtUp(status.lastApplied) === true
-      const isAdmitted =
-        !this.#usesLogIdentities || (isRecordedLog(member, status.log) && status.rebuilding === undefined)
-      if (!member.voter && isCaughtUp && isAdmitted && !status.repairing)
+      if (isCaughtUp && mayPromote(member, status, usesLogIdentities) && !status.repairing)
         promotions.push({ type: 'promote', peer })
     }
     return [...demotions, ...updates, ...promotions]
-  }
-
-  /**
-   * Returns the change that demotes a member with a new Raft log to a learner, and records that log.
-   * Undefined unless the member itself reports its log as new, so that an old log cannot come back and
-   * replace the current one.
-   */
-  #demotionFor(member: Member, { log, rebuilding }: StatusMessage): AutomaticChange | undefined {
-    const { peer } = member
-    if (rebuilding === undefined) return undefined
-    if (log !== undefined && this.#usesLogIdentities) {
-      const index = this.#deps.replica.raft.log.lastIndex + 1
-      return log.id === member.log?.id
-        ? undefined
-        : { type: 'demote', peer, log: recordedLogIdentityAt(index, log) }
-    }
-    // The configuration records no log ids, so demote the member by the number of its process start, as older
-    // versions do. The exception is a member that reports `identifiedByLogId`. Its cluster has switched to
-    // log ids, so this leader is out of date and must not demote it.
-    const needsDemotion =
-      rebuilding !== identifiedByLogId && member.log === undefined && !isDemotedSince(member, rebuilding)
-    return needsDemotion ? { type: 'demote', peer, since: rebuilding } : undefined
   }
 
   /**

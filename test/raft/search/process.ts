@@ -76,7 +76,7 @@ export class Process {
       this.timeOut()
       this.sent = []
     }
-    this.raft.step(message, sender.identity)
+    this.raft.step(message, sender.log)
   }
 
   /**
@@ -131,7 +131,7 @@ export class Process {
       this.sent.push(
         ...action.messages.map((message) => ({
           message,
-          sender: { incarnation: disk.incarnation, identity: disk.identity },
+          sender: { incarnation: disk.incarnation, log: disk.identity },
         })),
       )
     else if (action.type === 'save') this.saving = action
