@@ -34,6 +34,9 @@ export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
   'quota-exceeded': "over the store's quota",
 }
 
+/** The text that people see for `keepsEarlierChanges`. */
+export const earlierChangesDescription = "back to another token's last write, so earlier changes stay"
+
 const optionalString = (description: string) => Type.Optional(Type.String({ description }))
 
 const revisionField = (description: string) =>
@@ -47,6 +50,16 @@ const KeyAction = Type.Object(
     reason: Type.Optional(Type.Enum(skipReasons, { title: 'SkipReason' })),
     /** In a revert: the token that changed the key last, if known. */
     by: optionalString('The token that changed the key last'),
+    /**
+     * In a revert with `by`: the key returns only to what another token wrote last. The selected token's
+     * changes before that write stay.
+     */
+    keepsEarlierChanges: Type.Optional(
+      Type.Boolean({
+        description:
+          'With by: the key returns to the last write of another token, and the changes before it stay',
+      }),
+    ),
   },
   { title: 'KeyAction' },
 )

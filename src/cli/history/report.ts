@@ -4,7 +4,12 @@
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { TrivetError } from '../../protocol/errors.ts'
-import { type KeyAction, skipDescriptions, skipReasons } from '../../protocol/undo.ts'
+import {
+  earlierChangesDescription,
+  type KeyAction,
+  skipDescriptions,
+  skipReasons,
+} from '../../protocol/undo.ts'
 import type { UndoCounts } from '../../sdk/model/undo-types.ts'
 import { keysText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
@@ -16,8 +21,12 @@ export async function writeLines(lines: readonly string[]): Promise<void> {
   if (lines.length > 0 && !process.stdout.write(`${lines.join('\n')}\n`)) await once(process.stdout, 'drain')
 }
 
-export function actionLine({ key, action, reason, by }: KeyAction): string {
-  const notes = [reason && skipDescriptions[reason], by && `last changed by ${printable(by)}`].filter(Boolean)
+export function actionLine({ key, action, reason, by, keepsEarlierChanges }: KeyAction): string {
+  const notes = [
+    reason && skipDescriptions[reason],
+    by && `last changed by ${printable(by)}`,
+    keepsEarlierChanges && earlierChangesDescription,
+  ].filter(Boolean)
   return `${action.padEnd(9)} ${printable(key)}${notes.length === 0 ? '' : `  (${notes.join('; ')})`}`
 }
 

@@ -124,7 +124,7 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
   // revert then runs as a dry run, only to list the skipped keys.
   const dryRun = plannedWriteCount === 0
   const result = await revertAllPrefixes(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
-    await printActions(keys.filter(needsAttention))
+    await printActions(keys.filter((keyAction) => needsAttention(keyAction) || keyAction.keepsEarlierChanges))
     if (plannedWriteCount > 1000)
       progress.show(
         `reverted ${keysText(writtenKeyCountOf(counts))}`,

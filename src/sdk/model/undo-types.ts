@@ -39,7 +39,7 @@ export type RevertOptions = UndoOptions & {
    */
   readonly to: PointInTime
   /**
-   * Undoes only the changes of the token with this name. Keys that another token has changed afterwards are
+   * Undoes only the changes of the token with this name. Keys that another token has changed last are
    * skipped.
    */
   readonly by?: string | undefined

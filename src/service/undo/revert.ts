@@ -94,6 +94,7 @@ export async function revertPage(
       fromField: 'to',
       by,
       includeMinted,
+      latestStreak: true,
       after: cursorPosition?.afterKey,
       limit: operationLimits.operations,
       values: true,
@@ -159,6 +160,7 @@ function planKeyRevert(
 ): KeyRewritePlan | undefined {
   const { historyRow, currentItem } = comparedKey
   const { before, last } = historyRow
+  const earlierChangesField = historyRow.hasEarlierStreak && { keepsEarlierChanges: true }
   const isPurged = before !== undefined && comparedKey.content === undefined
   const wasLeased = before?.leased === true
   // Delete the key if its earlier value cannot be restored, because that value has expired by now or belonged
@@ -177,7 +179,7 @@ function planKeyRevert(
     // client's counts are right.
     const action =
       currentItem === undefined ? 'delete' : currentItem.createdRevision > asOf ? 'create' : 'overwrite'
-    return { reportedAction: { key: asBuffer(historyRow.key).toString(), action } }
+    return { reportedAction: { key: asBuffer(historyRow.key).toString(), action, ...earlierChangesField } }
   }
   let reason: SkipReason | undefined = isPurged
     ? 'purged'
@@ -194,9 +196,14 @@ function planKeyRevert(
     return planKeyRewrite(permit, keyToRewrite, 'changed')
   if (last.revision > asOf || historyRow.changedByOthers === true) reason ??= 'changed'
   const rewritePlan = planKeyRewrite(permit, keyToRewrite, reason)
-  return last.by === undefined
-    ? rewritePlan
-    : { ...rewritePlan, reportedAction: { ...rewritePlan.reportedAction, by: last.by } }
+  return {
+    ...rewritePlan,
+    reportedAction: {
+      ...rewritePlan.reportedAction,
+      ...(last.by !== undefined && { by: last.by }),
+      ...(rewritePlan.write !== undefined && earlierChangesField),
+    },
+  }
 }
 
 /**

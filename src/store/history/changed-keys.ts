@@ -39,11 +39,13 @@ type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly la
 /**
  * Records who changed one key, for a query that filters by a token. `firstMatchingChange` is that token's
  * first change, and `changedByOthers` tells whether another token changed the key afterwards. The changes up
- * to `throughRevision` have been examined.
+ * to `throughRevision` have been examined. With `latestStreak`, the record begins anew whenever the token
+ * changes the key after another token.
  */
 type KeyAuthorship = {
   firstMatchingChange: FoundChange | undefined
   changedByOthers: boolean
+  hasEarlierStreak: boolean
   throughRevision: number
 }
 
@@ -194,12 +196,13 @@ class ChangedKeysReader {
     { first, last }: FirstAndLastChange,
     earlierAuthorship: KeyAuthorship | undefined,
   ): Promise<Partial<KeyAuthorship>> {
-    const { by, deleted } = this.#query
+    const { by, deleted, latestStreak = false } = this.#query
     if (by === undefined) return { firstMatchingChange: first }
     if (deleted === true) return isAuthor(last?.by, this.#query) ? { firstMatchingChange: first } : {}
     const authorship = earlierAuthorship ?? {
       firstMatchingChange: undefined,
       changedByOthers: false,
+      hasEarlierStreak: false,
       throughRevision: this.#afterRevision,
     }
     const previouslyFoundChange = earlierAuthorship?.firstMatchingChange
@@ -215,10 +218,15 @@ class ChangedKeysReader {
         maxConcurrentKeyLookups,
       )
       updateAuthorship(authorship, changes, this.#query)
-      isDone = isEnd || authorship.changedByOthers
+      isDone = isEnd || (authorship.changedByOthers && !latestStreak)
     } while (!isDone && !view.isOverBudget)
     this.#partlyExaminedKey = isDone ? undefined : { rowKey: key.rowKey, authorship }
-    if (previouslyFoundChange === undefined || !isDone) return authorship
+    if (
+      previouslyFoundChange === undefined ||
+      previouslyFoundChange !== authorship.firstMatchingChange ||
+      !isDone
+    )
+      return authorship
     // The first change was found by an earlier read. A purge or a trim may have removed its value since then,
     // so it is read again.
     view.requireChangesKeptAfter(previouslyFoundChange.revision - 1, this.#query.fromField ?? 'from')
@@ -235,6 +243,7 @@ class ChangedKeysReader {
       firstMatchingChange,
       last,
       changedByOthers = false,
+      hasEarlierStreak = false,
     }: Partial<KeyAuthorship> & { readonly last: FoundChange },
   ): Promise<void> {
     if (firstMatchingChange === undefined) return
@@ -250,6 +259,7 @@ class ChangedKeysReader {
       current: currentVersion,
       last: { type, revision, time, by: nameOfAuthor(by) },
       changedByOthers,
+      hasEarlierStreak,
     })
     this.#resultBytes += rowKey.length + (versionBefore?.value?.length ?? 0)
   }
@@ -278,8 +288,14 @@ function updateAuthorship(
   query: ChangedKeysQuery,
 ): void {
   for (const change of changes) {
-    if (isAuthor(change.by, query)) authorship.firstMatchingChange ??= change
-    else if (authorship.firstMatchingChange !== undefined && change.by !== undefined)
+    if (isAuthor(change.by, query)) {
+      if (query.latestStreak === true && authorship.changedByOthers) {
+        authorship.firstMatchingChange = change
+        authorship.changedByOthers = false
+        authorship.hasEarlierStreak = true
+      }
+      authorship.firstMatchingChange ??= change
+    } else if (authorship.firstMatchingChange !== undefined && change.by !== undefined)
       authorship.changedByOthers = true
     authorship.throughRevision = change.revision
   }

@@ -95,6 +95,11 @@ export type ChangedKeysQuery = ChangeFilter & {
   readonly fromField?: string | undefined
   /** Where to continue: the `next` of the previous page. */
   readonly after?: Uint8Array | undefined
+  /**
+   * With `by`: considers only the token's latest streak of changes to each key. A change by another token ends
+   * a streak. So a revert to `before` discards no write that another token made earlier.
+   */
+  readonly latestStreak?: boolean | undefined
 }
 
 export type ChangedKeyRow = {
@@ -112,6 +117,8 @@ export type ChangedKeyRow = {
    * changed it. Always false if the query has no `by`.
    */
   readonly changedByOthers: boolean
+  /** Whether `latestStreak` has left out earlier changes by the token. */
+  readonly hasEarlierStreak: boolean
 }
 
 /**

@@ -173,10 +173,30 @@ describe('a revert', () => {
     await setAll('abcdf', 'bad', bot)
     await setAll('cd', 'after')
     await setAll('ad', 'worse', bot)
+    await setAll('gh', 'bad', bot)
+    await setAll('gh', 'edited')
+    await setAll('gh', 'worse', bot)
+    await bot.deleteRange({ prefix: 'g' })
+    await setAll('h', 'last')
+    const seen: KeyAction[] = []
     const options = { all: true, to, by: 'bot' }
-    expect(await store.revert(options)).toMatchObject({ overwritten: 2, deleted: 1, skipped: { changed: 2 } })
-    expect(await texts()).toEqual({ a: 'first', b: 'before', c: 'after', d: 'worse', e: 'before' })
-    expect(await store.revert(options)).toMatchObject({ ...noChanges, unchanged: 3, skipped: { changed: 2 } })
+    expect(await store.revert({ ...options, onProgress: (keys) => seen.push(...keys) })).toMatchObject({
+      created: 1,
+      overwritten: 3,
+      deleted: 1,
+      skipped: { changed: 2 },
+    })
+    expect(await texts()).toEqual({
+      a: 'first',
+      b: 'before',
+      c: 'after',
+      d: 'after',
+      e: 'before',
+      g: 'edited',
+      h: 'last',
+    })
+    expect(seen.filter((one) => one.keepsEarlierChanges).map(({ key }) => key)).toEqual(['d', 'g'])
+    expect(await store.revert(options)).toMatchObject({ ...noChanges, unchanged: 5, skipped: { changed: 2 } })
   })
 
   it('a revert skips leased keys, locks and purged values', async () => {

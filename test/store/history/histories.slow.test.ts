@@ -149,6 +149,17 @@ describe('the history of a store', () => {
       limit: 9,
     })
     expect(keys).toMatchObject([{ before: { value: bytes('2499') }, changedByOthers: true }])
+    const latest = await state.reads.readHistory({
+      type: 'changedKeys',
+      store,
+      by: 'cart',
+      latestStreak: true,
+      values: true,
+      limit: 9,
+    })
+    expect(latest.keys).toMatchObject([
+      { before: { value: bytes('8498') }, changedByOthers: false, hasEarlierStreak: true },
+    ])
     expect(await machine.run(purge('cart/hot'), purge('cart/hot', 8792))).toMatchObject([
       { purged: 8191, revision: 8792 },
       { purged: 308, revision: 0 },

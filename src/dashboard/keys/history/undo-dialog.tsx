@@ -3,7 +3,12 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
-import { type KeyAction, skipDescriptions, skipReasons } from '../../../protocol/undo.ts'
+import {
+  earlierChangesDescription,
+  type KeyAction,
+  skipDescriptions,
+  skipReasons,
+} from '../../../protocol/undo.ts'
 import type { UndoCounts, UndoOptions } from '../../../sdk/model/undo-types.ts'
 import { writtenKeyCountOf, zeroUndoCounts } from '../../../sdk/undo/counts.ts'
 import { Failure } from '../../failure.tsx'
@@ -184,9 +189,10 @@ function ReportView({
           <ul>
             {exampleKeyActions
               .filter(({ action, reason }) => (reason ?? action) === kind)
-              .map(({ key, by }) => (
+              .map(({ key, by, keepsEarlierChanges }) => (
                 <li key={key}>
                   {keyLabel(key)} {by !== undefined && <small>last changed by {by}</small>}
+                  {keepsEarlierChanges && <small>; {earlierChangesDescription}</small>}
                 </li>
               ))}
             {count > maxExamples && (
