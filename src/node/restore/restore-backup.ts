@@ -81,7 +81,7 @@ export async function restoreBackup(
       const digest = header.digestAfterRewrite(part.digest)
       const backupTokensField = header.hasBackupTokens && { keepsBackupTokens: true as const }
       const { revision } = await runStep(
-        { type: 'link', rows: part.rows, digest, ...backupTokensField },
+        { type: 'link', rows: part.rows, digest, backupDigest: part.digest, ...backupTokensField },
         'restored',
       )
       return { revision, digest: part.digest, ...header.tokenListing }

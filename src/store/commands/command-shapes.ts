@@ -299,13 +299,16 @@ export const restoreStepShape = withCheck(
         {
           rows: count,
           digest: text,
+          backupDigest: sinceFeature('auditedBackupDigest', optional(text)),
           keepsBackupTokens: flagImpliedByVersion((version) => supports(version, 'backupTokens')),
         },
       ],
       drop: [4, {}],
       tokens: [5, { number: count, tokens: bytes }],
     },
-    (fields, expected) => fields.length <= 3 && fields.slice(expected).every((field) => field === undefined),
+    (fields, expected, version) =>
+      fields.length <= (supports(version, 'auditedBackupDigest') ? 4 : 3) &&
+      fields.slice(expected).every((field) => field === undefined),
   ),
   ({ type }, version) =>
     type === 'tokens'

@@ -294,6 +294,12 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
     requiredVersion: ({ step }, commonVersion) => {
       if (step.type === 'tokens') return featureVersions.largeRestores
       if (step.type === 'rows' && step.hasEmptyKey === true) return emptyKey
+      if (
+        step.type === 'link' &&
+        step.backupDigest !== undefined &&
+        supports(commonVersion, 'auditedBackupDigest')
+      )
+        return featureVersions.auditedBackupDigest
       // Tokens can keep their permission to download backups only if every member has the feature
       // `backupTokens`. Otherwise the step is encoded in the older version, and the restored tokens lose that
       // permission. That is better than refusing the restore.

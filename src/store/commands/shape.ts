@@ -27,7 +27,7 @@ type FieldShape<Value> = Shape<Value> & { readonly firstVersion?: number; readon
  * Decides whether an encoded array has an acceptable length. `expected` is the number of fields in the
  * layout.
  */
-type FieldCountCheck = (fields: Fields, expected: number) => boolean
+type FieldCountCheck = (fields: Fields, expected: number, version: number) => boolean
 
 const exactLength: FieldCountCheck = (fields, expected) => fields.length === expected
 export const anyLength: FieldCountCheck = () => true
@@ -170,7 +170,7 @@ export function tuple<Value>(
         if (field !== undefined) value[name] = field
         at += fieldCount
       }
-      assert(hasLength(fields, at), 'An array must have the fields of its type')
+      assert(hasLength(fields, at, version), 'An array must have the fields of its type')
       return value as Value
     },
   }

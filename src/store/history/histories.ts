@@ -16,6 +16,7 @@ import type { RowWriter } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
 import { SlabAllocator } from '../engine/slabs.ts'
 import type { ChangeInfo, HistoryReach } from '../model/history.ts'
+import { defaultHistoryBytes } from '../model/settings.ts'
 import { historyHeaderKey, historyValueKey } from '../rows/history-keys.ts'
 import {
   type ChunkHeader,
@@ -34,8 +35,6 @@ import { decodeChunkHeader, indexRowsForChunk, OpenChunk } from './timeline.ts'
 
 // These limits decide the bytes of replicated rows, so they must never change.
 
-/** The size limit of a history whose store has no `historyBytes` setting. */
-const defaultHistoryBytes = 2 * 1024 ** 3
 /**
  * A replaced record of up to this many bytes is stored inside its change. A larger record gets a separate
  * row, so that its value need not be loaded into memory when the record is replaced.

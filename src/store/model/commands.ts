@@ -243,6 +243,11 @@ export type RestoreStep =
        * `backupTokens` cannot store that permission, so without this flag every member removes it.
        */
       readonly keepsBackupTokens?: true
+      /**
+       * The digest of the backup's file, for the audit log. It differs from `digest`, because a restore
+       * rewrites the header. It is left out until every member has the feature `auditedBackupDigest`.
+       */
+      readonly backupDigest?: string
     }
   | { readonly type: 'drop' }
 

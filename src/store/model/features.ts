@@ -134,6 +134,8 @@ export const featureVersions = {
   lazySessions: 11,
   /** A leader keeps the overlapping commands of a forwarded message in order, whatever their types. */
   orderedForwards: 11,
+  /** The audit entry of a restore has the digest of the backup's file. */
+  auditedBackupDigest: 11,
   /** A login rule or an app can give each of its users a quota (`user-quota.ts`). */
   userQuotas: 11,
 } as const

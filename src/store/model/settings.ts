@@ -23,6 +23,9 @@ export type SettingChanges = { readonly [Name in SettingName]?: number | null }
 /** The settings that the feature `storeSettings` added, in the order in which rows store them. */
 export const extendedSettingNames = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
 
+/** The size limit of a history whose store has no `historyBytes` setting. */
+export const defaultHistoryBytes = 2 * 1024 ** 3
+
 export const settingNames = ['ttl', ...extendedSettingNames] as const
 
 const tenYearsMs = 3650 * 24 * 60 * 60 * 1000

@@ -129,6 +129,8 @@ describe('backup and restore', () => {
         digest: expect.stringMatching(/^[0-9a-f]{32}$/),
       },
     })
+    const audit = await ask(target.next(), 'GET', '/v1/audit?action=restore', { token: secret })
+    expect(JSON.stringify(audit.json)).toContain(Object(answer.json).digest)
     for (const admin of [secret, other]) {
       for (let n = 0; n < 3; n++) expect(await rowsOf(target, admin)).toEqual(await rowsOf(source, secret))
     }

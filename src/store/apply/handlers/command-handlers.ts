@@ -157,7 +157,7 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
       context.state.restore.decide(command, context),
     audit: ({ step }, outcome) =>
       step.type === 'link' && outcome.type === 'restored'
-        ? [{ action: 'restore', details: { keys: step.rows, digest: step.digest } }]
+        ? [{ action: 'restore', details: { keys: step.rows, digest: step.backupDigest ?? step.digest } }]
         : [],
   },
   audit: {

@@ -127,6 +127,13 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(target.state.catalog.token(minted.hash)?.principal).toEqual({ type: 'component', grants: [] })
   })
 
+  it("sends the digest of the backup's file only once every member understands it", () => {
+    const released = { ...parts.end, keepsBackupTokens: true } as RestoreStep
+    const link = step({ ...released, backupDigest: 'f'.repeat(32) } as RestoreStep)
+    expect(decodeCommand(encodeCommand(link, 11))).toEqual(link)
+    expect(encodeCommand(link, 10)).toEqual(encodeCommand(step(released), 10))
+  })
+
   it("hides all restored data until the restore's last step, and then shows it atomically", async () => {
     await applyStepsBeforeLink()
     expectNothing()
