@@ -6,13 +6,8 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import {
-  confirmTurningOffHistory,
-  parseUserQuota,
-  settingChangesOf,
-  tableWithSettings,
-  withSettingFlags,
-} from './settings.ts'
+import { confirmHistoryLoss, confirmRemoval, type ErasureFlags } from './erasure.ts'
+import { parseUserQuota, settingChangesOf, tableWithSettings, withSettingFlags } from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
@@ -50,20 +45,27 @@ export function addAppCommands(program: Command): void {
     .addHelpText('after', helpExample('app update com.example.todo --max-bytes 100MiB'))
     .action(async (id: string, options: AppOptions, command: Command) => {
       const settingChanges = settingChangesOf(command)
-      await confirmTurningOffHistory(command, id)
       using api = new ApiClient(await connectionOf(options))
+      await confirmHistoryLoss(id, command.opts(), () => findApp(api, id))
       const { body } = await api.callAdminMethod((admin) => admin.updateApp(id, settingChanges, {}))
       print(options, body, `${id} is updated`)
     })
 
   withConnectionFlags(appCommand.command('remove'))
     .argument('<id>', 'app to remove')
+    .option('--yes', 'do not ask on a terminal')
     .summary('remove an app')
     .description('Removes an app with the keys and tokens of all its users, at once.')
     .addHelpText('after', helpExample('app remove com.example.todo'))
-    .action(async (id: string, options: AppOptions) => {
+    .action(async (id: string, options: AppOptions & ErasureFlags) => {
       using api = new ApiClient(await connectionOf(options))
+      await confirmRemoval(`Remove the app ${id}`, options, () => findApp(api, id))
       const { body } = await api.callAdminMethod((admin) => admin.removeApp(id, {}))
       print(options, body, `${id} is removed`)
     })
+}
+
+async function findApp(api: ApiClient, id: string) {
+  const { result } = await api.callAdminMethod((admin) => admin.apps({}))
+  return result.find((app) => app.id === id)
 }

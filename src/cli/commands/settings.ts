@@ -6,7 +6,6 @@ import { parseSize } from '../../protocol/size.ts'
 import type { AppChanges } from '../../sdk/rest/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
 import { durationArgument, formatTable } from '../client/command.ts'
-import { confirm } from '../history/report.ts'
 import { bytesText } from '../progress-bar.ts'
 
 /** Adds the flags for the settings of a store or app. With `isUpdate`, each flag also accepts `none`. */
@@ -21,17 +20,9 @@ export function withSettingFlags(command: Command, { isUpdate }: { readonly isUp
   for (const [flag, help, parse] of flags) {
     command.option(flag, help, (text: string) => (isUpdate && text === 'none' ? text : parse(text)))
   }
-  return isUpdate ? command.option('--yes', 'do not ask before the history is turned off') : command
-}
-
-/**
- * Asks for confirmation before the history is turned off. It asks only on a terminal, so that shell scripts
- * need no flag.
- */
-export async function confirmTurningOffHistory(command: Command, owner: string): Promise<void> {
-  const { history, yes } = command.opts()
-  if (history === 'none' && yes !== true && process.stdin.isTTY)
-    await confirm(`Turn off the history of ${owner}, and permanently remove its earlier values?`)
+  return isUpdate
+    ? command.option('--yes', 'do not ask before the history is shortened or turned off')
+    : command
 }
 
 /**

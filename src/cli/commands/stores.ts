@@ -8,13 +8,8 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import {
-  confirmTurningOffHistory,
-  parseCount,
-  settingChangesOf,
-  tableWithSettings,
-  withSettingFlags,
-} from './settings.ts'
+import { confirmHistoryLoss, confirmRemoval, type ErasureFlags } from './erasure.ts'
+import { parseCount, settingChangesOf, tableWithSettings, withSettingFlags } from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
 type CreateOptions = StoreOptions & Omit<NewStore, 'name'>
@@ -56,19 +51,21 @@ export function addStoreCommands(program: Command): void {
     .addHelpText('after', helpExample('store update default --history 7d --max-bytes 10GiB'))
     .action(async (name: string, options: StoreOptions, command: Command) => {
       const settingChanges = settingChangesOf(command)
-      await confirmTurningOffHistory(command, name)
       using api = new ApiClient(await connectionOf(options))
+      await confirmHistoryLoss(name, command.opts(), () => findStore(api, name))
       const { body } = await api.callAdminMethod((admin) => admin.updateStore(name, settingChanges, {}))
       print(options, body, `${name} is updated`)
     })
 
   withConnectionFlags(storeCommand.command('drop'))
     .argument('<name>', 'store to drop, with all its keys')
+    .option('--yes', 'do not ask on a terminal')
     .summary('drop a store')
     .description('Drops a store with all its keys, at once. The store "default" cannot be dropped.')
     .addHelpText('after', helpExample('store drop sessions'))
-    .action(async (name: string, options: StoreOptions) => {
+    .action(async (name: string, options: StoreOptions & ErasureFlags) => {
       using api = new ApiClient(await connectionOf(options))
+      await confirmRemoval(`Drop the store ${name}`, options, () => findStore(api, name))
       const { body } = await api.callAdminMethod((admin) => admin.dropStore(name, {}))
       print(options, body, `${name} is dropped`)
     })
@@ -83,4 +80,9 @@ function storeTable(stores: readonly StoreDescription[]): string {
     ttl,
     bytesText(maxValueBytes),
   ])
+}
+
+async function findStore(api: ApiClient, name: string) {
+  const { result } = await api.callAdminMethod((admin) => admin.stores({}))
+  return result.find((store) => store.name === name)
 }
