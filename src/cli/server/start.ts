@@ -23,6 +23,7 @@ import { launchRecordOf, writeLaunchRecord } from './launch-record.ts'
 import { chooseLogLevel, type LogOutput } from './log.ts'
 import { nodePidPath, refuseIfClaimed } from './pid-file.ts'
 import { checkCanListen, tcpAddress } from './ports.ts'
+import { reloadWarnings } from './reload-warnings.ts'
 import { type RunningNode, runService } from './service.ts'
 import { defaultThreadCount } from './thread-count.ts'
 import { trimUnderPressure } from './trim.ts'
@@ -116,6 +117,8 @@ export async function start(options: StartOptions): Promise<number> {
         const level = logLevelOf(options, currentConfig)
         loggerAndFatalHandler.logger.level = level
         if (api instanceof ClientThreads) api.logRequests(level === 'debug')
+        for (const warning of reloadWarnings(ownNode.id, { started: config, current: currentConfig }))
+          loggerAndFatalHandler.logger.warn(warning)
         await setLogins(currentConfig.logins)
         await warnOfLogins(currentConfig, loggerAndFatalHandler.logger)
         if (config.tls !== undefined) await reloadTls()
