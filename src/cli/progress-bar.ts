@@ -21,6 +21,7 @@ export class ProgressBar {
   #bar: SingleBar | undefined
   #lastShownAt = Number.NEGATIVE_INFINITY
   #lastShownText = ''
+  #latestText = ''
 
   constructor(options: ProgressOptions) {
     this.#options = options
@@ -37,11 +38,14 @@ export class ProgressBar {
       this.#updateBar({ message, percent })
       return
     }
-    const text = percent === undefined ? message : `${message}, ${percent} %`
-    if (text === this.#lastShownText || now() - this.#lastShownAt < lineIntervalMs) return
-    this.#lastShownText = text
-    this.#lastShownAt = now()
-    stream.write(`${text}\n`)
+    this.#latestText = percent === undefined ? message : `${message}, ${percent} %`
+    if (now() - this.#lastShownAt >= lineIntervalMs) this.#writeLatestText()
+  }
+
+  /** Ends a phase that has succeeded. A log gets the latest progress, so that it ends with the total. */
+  finish(): void {
+    this.end()
+    this.#writeLatestText()
   }
 
   /** Prints a permanent line, which the bar does not overwrite. */
@@ -54,6 +58,13 @@ export class ProgressBar {
   end(): void {
     this.#bar?.stop()
     this.#bar = undefined
+  }
+
+  #writeLatestText(): void {
+    if (this.#latestText === this.#lastShownText) return
+    this.#lastShownText = this.#latestText
+    this.#lastShownAt = this.#options.now()
+    this.#options.stream.write(`${this.#latestText}\n`)
   }
 
   #updateBar(content: BarContent): void {

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { hasCode } from '../../store/disk/disk.ts'
-import { chunksOf, openStream } from '../client/api-requests.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
+import { runTransfer } from '../client/streamed-requests.ts'
 import { type Input, openInput } from '../input.ts'
 import { partialPath } from '../output.ts'
 import { keysText, type ProgressBar } from '../progress-bar.ts'
@@ -44,17 +44,20 @@ export const rcloneStorage: BackupStorage = {
   pathOf: (path, name) => (/[:/]$/.test(path) ? path + name : `${path}/${name}`),
   async write(path, options, progress) {
     const connection = await findConnection(options, process.env)
-    const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
     // Upload under a temporary name, and rename the file only after reading it back. If the backup stream
     // breaks, rclone takes that for the stream's end, and stores an incomplete file.
     const temporaryPath = partialPath(path)
-    await buffer(runRclone(['rcat'], [temporaryPath], chunksOf(response)))
+    await runTransfer(connection, {
+      path: '/v1/backup',
+      receive: (chunks) => buffer(runRclone(['rcat'], [temporaryPath], chunks)),
+      canRestart: true,
+      progress,
+    })
     const { header, keys, digest } = await verifyBackup(runRclone(['cat'], [temporaryPath]), {
       verb: 'read back',
       progress,
     })
     await buffer(runRclone(['moveto'], [temporaryPath, path]))
-    progress.end()
     process.stdout.write(`${keysText(keys)} as of revision ${header.revision}, digest ${digest}\n`)
   },
   open: async (path) => ({ path, regularFileStats: undefined, read: () => runRclone(['cat'], [path]) }),

@@ -1,12 +1,14 @@
 // `trivet backup` and `trivet restore`: save all data of a cluster to a file, and load it again. The backup's
 // digest is verified whenever the file is written or read.
 
+import { text } from 'node:stream/consumers'
 import type { Command } from 'commander'
 import { corruptBackupError } from '../../protocol/backup.ts'
 import { decodeBackup, decodeHeader } from '../../store/snapshots/backup-format.ts'
-import { chunksOf, type JsonBody, openStream, parseJsonBody } from '../client/api-requests.ts'
+import { type JsonBody, parseJsonBody } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
+import { runTransfer } from '../client/streamed-requests.ts'
 import { helpExample } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { type Input, openInput } from '../input.ts'
@@ -72,15 +74,20 @@ export async function backup(file: string, options: BackupOptions, progress: Pro
   // If the output is a named pipe, open it before sending the request. Otherwise a failed request would leave
   // the pipe unopened, and the program that reads the pipe would wait forever.
   await using pipe = (await isPipeOrDevice(file)) ? await Output.open(file) : undefined
-  const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
-  await using output = pipe ?? (await Output.open(file))
-  const { header, ...counts } = await verifyBackup(copyToOutput(chunksOf(response), output), {
-    verb: 'saved',
+  const backupTotals = await runTransfer(connection, {
+    path: '/v1/backup',
+    canRestart: pipe === undefined,
     progress,
+    async receive(chunks) {
+      await using output = pipe ?? (await Output.open(file))
+      const { header, ...counts } = await verifyBackup(copyToOutput(chunks, output), {
+        verb: 'saved',
+        progress,
+      })
+      await output.commit()
+      return { revision: header.revision, ...counts }
+    },
   })
-  const backupTotals = { revision: header.revision, ...counts }
-  await output.commit()
-  progress.end()
   const summary = `${keysText(backupTotals.keys)} as of revision ${backupTotals.revision}, digest ${backupTotals.digest}`
   if (isStdout(file)) progress.note(options.json ? JSON.stringify(backupTotals) : summary)
   else print(options, backupTotals, summary)
@@ -94,16 +101,15 @@ export async function restore(
 ): Promise<void> {
   const connection = await connectionOf(options)
   const input = typeof file === 'string' ? await openInput(file) : file
-  const upload = async (read: () => AsyncIterable<Uint8Array>): Promise<JsonBody> => {
-    const { response, endpoint } = await openStream(connection, {
-      method: 'POST',
+  const upload = (read: () => AsyncIterable<Uint8Array>): Promise<JsonBody> =>
+    runTransfer(connection, {
       path: '/v1/restore',
       headers: { 'Content-Type': 'application/octet-stream' },
-      body: () => withUploadProgress(read(), input, progress),
-      effect: 'unguarded',
+      upload: () => withUploadProgress(read(), input, progress),
+      receive: async (chunks, endpoint) => parseJsonBody(await text(chunks), endpoint),
+      canRestart: false,
+      progress,
     })
-    return parseJsonBody(await response.text(), endpoint)
-  }
   let body: JsonBody
   let keyCount: number
   if (input.regularFileStats === undefined) {
@@ -121,7 +127,7 @@ export async function restore(
         `The cluster reports the digest ${body['digest']}, but the file has ${backupTotals.digest}.`,
       )
   }
-  progress.end()
+  progress.finish()
   print(
     options,
     body,
@@ -212,8 +218,8 @@ async function* withUploadProgress(
 ): AsyncGenerator<Uint8Array> {
   let sentBytes = 0
   for await (const chunk of chunks) {
-    yield chunk
     sentBytes += chunk.length
     progress.show(`sent ${bytesText(sentBytes)}`, regularFileStats && sentBytes / regularFileStats.size)
+    yield chunk
   }
 }

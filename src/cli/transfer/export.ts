@@ -6,9 +6,10 @@ import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
 import { queryString, storePath } from '../../sdk/transport/paths.ts'
-import { ApiClient, chunksOf, openStream } from '../client/api-requests.ts'
+import { ApiClient } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
+import { runTransfer } from '../client/streamed-requests.ts'
 import { helpExample } from '../flags.ts'
 import { historyPointHelp, parseHistoryPoint, resolveHistoryPoint } from '../history/point.ts'
 import { isPipeOrDevice, isStdout, Output, partialPath } from '../output.ts'
@@ -67,12 +68,23 @@ async function exportKeys(file: string, options: ExportOptions, connection: Clus
   try {
     const earlierProgress =
       options.continue === true ? await progressOfPartialFile(partialPath(file)) : nothingWritten
-    await using output = await Output.open(file, earlierProgress.writtenBytes)
-    const endLine = await copyLines({ connection, options, earlierProgress, progress }, (bytes) =>
-      output.write(bytes),
-    )
-    await output.commit()
-    progress.end()
+    // A pipe is opened before the request, so that its reader ends even if the request fails.
+    await using pipe = (await isPipeOrDevice(file)) ? await Output.open(file) : undefined
+    const endLine = await runTransfer(connection, {
+      path: await listingPath(connection, options, earlierProgress),
+      headers: { Accept: 'application/x-ndjson' },
+      canRestart: pipe === undefined,
+      progress,
+      async receive(chunks, endpoint) {
+        await using output = pipe ?? (await Output.open(file, earlierProgress.writtenBytes))
+        const lastLine = await copyLines({ chunks, endpoint, options, earlierProgress, progress }, (bytes) =>
+          output.write(bytes),
+        )
+        await output.commit()
+        return lastLine
+      },
+    })
+    progress.finish()
     if (!isStdout(file))
       print(options, endLine, `${keysText(endLine.count)} as of revision ${endLine.revision}`)
   } finally {
@@ -80,8 +92,24 @@ async function exportKeys(file: string, options: ExportOptions, connection: Clus
   }
 }
 
+async function listingPath(
+  connection: ClusterAccess,
+  options: ExportOptions,
+  { lastKey }: ExportProgress,
+): Promise<string> {
+  const { end, store } = options
+  // List the common prefix once, and filter its keys later. A separate listing for each prefix would read
+  // each at a different revision.
+  const prefix = commonPrefix(disjointPrefixes(options.prefix))
+  using api = new ApiClient(connection)
+  const at = await resolveHistoryPoint(options.at, api)
+  const start = lastKey ?? options.start
+  return `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
+}
+
 type ExportJob = {
-  readonly connection: ClusterAccess
+  readonly chunks: AsyncIterable<Uint8Array>
+  readonly endpoint: string
   readonly options: ExportOptions
   readonly earlierProgress: ExportProgress
   readonly progress: ProgressBar
@@ -91,22 +119,12 @@ type EndLine = { readonly end: true; readonly revision: number; readonly count: 
 
 /** Streams the remaining keys to `write`, one line each, followed by the end line. */
 async function copyLines(
-  { connection, options, earlierProgress, progress }: ExportJob,
+  { chunks, endpoint, options, earlierProgress, progress }: ExportJob,
   write: (writtenBytes: Uint8Array) => Promise<void>,
 ): Promise<EndLine> {
-  const { end, store } = options
   const prefixes = disjointPrefixes(options.prefix)
-  // List the common prefix once, and filter its keys below. A separate listing for each prefix would read
-  // each at a different revision.
-  const prefix = commonPrefix(prefixes)
-  using api = new ApiClient(connection)
-  const at = await resolveHistoryPoint(options.at, api)
-  const start = earlierProgress.lastKey ?? options.start
-  const path = `${storePath(store)}/keys${queryString({ prefix, start, end, at, values: 'true' })}`
-  const headers = { Accept: 'application/x-ndjson' }
-  const response = await openStream(connection, { method: 'GET', path, headers, effect: 'none' })
   let { keyCount, writtenBytes } = earlierProgress
-  for await (const line of linesOf(chunksOf(response))) {
+  for await (const line of linesOf(chunks)) {
     const row = parseLine(line.bytes)
     if (row['end'] === true) {
       const endLine: EndLine = { end: true, revision: Number(row['revision']), count: keyCount }
@@ -128,7 +146,7 @@ async function copyLines(
   }
   throw new TrivetError(
     'deadline-exceeded',
-    `The response of ${response.endpoint} is incomplete: export again, or use --continue to resume after the last key`,
+    `The response of ${endpoint} is incomplete: export again, or use --continue to resume after the last key`,
   )
 }
 

@@ -80,7 +80,7 @@ export function restoreStoreFromBackup(
       const prefixResult = await (targetExists || !dryRun
         ? client.store(targetStore).restore(readChunks, options)
         : planForNewStore(readChunks, options, clusterTimeOf(await client.me())))
-      progress.end()
+      progress.finish()
       if (
         prefix !== '' &&
         writtenKeyCountOf(prefixResult) +

@@ -46,6 +46,7 @@ export async function verifyBackup(
     }
   }
   if (header === undefined) throw corruptBackupError('it has no header')
+  progress.finish()
   return { header, keys: keyCount, digest: digest.hex }
 }
 

@@ -138,6 +138,10 @@ describe('the catch-up progress of a new member', () => {
     const progress = new ProgressBar({ stream: to, now: () => now })
     for (now = 0; now <= 6000; now += 500) progress.show(`at ${now}`, now / 10_000)
     expect(to.written).toEqual(['at 0, 0 %\n', 'at 3000, 30 %\n', 'at 6000, 60 %\n'])
+    progress.show('all', 1)
+    progress.finish()
+    progress.finish()
+    expect(to.written.slice(3)).toEqual(['all, 100 %\n'])
   })
 
   it('distinguishes an unreachable learner from a lagging one', () => {
