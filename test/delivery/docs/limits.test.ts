@@ -119,7 +119,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
       leases['leased value bytes of a token'],
       leases['leased value bytes of the cluster'],
     ],
-    'history of a store': [constant('store/history/histories.ts', 'defaultHistoryBytes')],
+    'history of a store': [constant('store/model/settings.ts', 'defaultHistoryBytes')],
     'changes that a watch can resume from, without history': [watchLogLimits.ageMs, watchLogLimits.bytes],
     'audit entries of all admins together': [limits.auditPoolBytes],
     'audit entries of all other tokens together': [limits.auditPoolBytes],
