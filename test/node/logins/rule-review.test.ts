@@ -72,7 +72,7 @@ async function fullRule(subjects: number, grants: readonly Grant[] = [grant]) {
     clock: { ...realClock, monotonic: () => fixture.now },
     logger: { warn: (_: unknown, message?: string) => fixture.warnings.push(message ?? '') },
   })
-  const logIn = (name: string, rule: Pick<Login, 'forget' | 'share'>) =>
+  const logIn = (name: string, rule: Pick<Login, 'forget' | 'share' | 'quota'>) =>
     logins.logIn(
       { minter: minter.name, secret: name, ...login(name), ...rule },
       { deadline: fixture.now + 60_000 },
