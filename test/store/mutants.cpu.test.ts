@@ -96,6 +96,14 @@ const leaseMutants: readonly (readonly [name: string, edit: Edit])[] = [
     },
   ],
   [
+    'detaches a key from its lease when a script rewrites it',
+    {
+      file: 'store/apply/handlers/write-set.ts',
+      find: 'if (lease !== undefined) keptLeases?.set(name, lease)',
+      replace: '',
+    },
+  ],
+  [
     'ends a lease one entry late',
     {
       file: 'store/tables/leases.ts',

@@ -7,10 +7,12 @@ import { realClock } from '../../../src/runtime/clock.ts'
 
 function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
   const clock = { now: 0 }
+  const waitsMs: number[] = []
   const barrier = new ReadBarrier({
     nonce: options.nonce ?? 1,
     maxWaiting: options.maxWaiting ?? 10,
     retryAfterMs: 100,
+    onConfirmed: (_, waitMs) => waitsMs.push(waitMs),
     clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now },
   })
   const done: string[] = []
@@ -26,7 +28,7 @@ function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
     await Promise.resolve()
     return done
   }
-  return { clock, barrier, add, settled }
+  return { clock, barrier, add, settled, waitsMs }
 }
 
 describe('the read barrier', () => {
@@ -51,6 +53,18 @@ describe('the read barrier', () => {
     expect(barrier.isRequestDue).toBe(true)
     barrier.handleResponse(barrier.startRound(), 6, 6)
     expect(await settled()).toEqual(['early', 'late'])
+  })
+
+  it('reports the wait of a retried read from its arrival', () => {
+    const { clock, barrier, add, waitsMs } = setUp()
+    add('retried')
+    barrier.startRound()
+    clock.now = 70
+    add('later')
+    barrier.retry()
+    clock.now = 90
+    barrier.handleResponse(barrier.startRound(), 5, 5)
+    expect(waitsMs).toEqual([90])
   })
 
   it('ReadIndex request ids never repeat after a restart, and stay safe integers (rule 19)', () => {

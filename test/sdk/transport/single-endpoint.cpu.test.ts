@@ -176,3 +176,15 @@ it.each(['1s', '10s'] as const)(
       }
     }),
 )
+
+it('a refused write is not sent again if the round trip has grown too long during its backoff', () =>
+  withOneAddress(async ({ store, route }) => {
+    const overloaded: Route = async () =>
+      Response.json({ code: 'overloaded' }, { status: 429, headers: { 'Retry-After': '1' } })
+    const sent = route([overloaded, slow(300, direct)], slow(300, overloaded))
+    const refused = store.set('a', '1').catch((error: unknown) => error)
+    await delay(100)
+    await store.get('other')
+    expect(await refused).toMatchObject({ code: 'overloaded', outcome: 'none' })
+    expect(sent).toHaveLength(2)
+  }, 1270))

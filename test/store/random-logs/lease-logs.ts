@@ -73,6 +73,33 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   },
 )
 
+/** The reply that marks the scripts of `leasedAppend`. */
+export const appendReply = bytes('appended')
+
+/**
+ * Leases a key, and appends to it by a script. Only this generator writes the expected value, so the script
+ * succeeds on the leased key. A random expectation is almost never met.
+ */
+const leasedAppend = fc.tuple(place, lease).map(([{ store, key }, lease]): Command[] => {
+  const value = bytes('L')
+  const fields = { key, contentType: 'text/plain' }
+  return [
+    { type: 'set', ...admin, store, ...fields, value, ttl: { lease }, conditions: [] },
+    {
+      type: 'writeSet',
+      ...admin,
+      store,
+      expected: [{ type: 'content', ...fields, size: value.length, fingerprint: value, expires: undefined }],
+      steps: [[{ type: 'set', ...fields, value: bytes('L+'), expires: undefined }]],
+      reply: appendReply,
+    },
+  ]
+})
+
+const entry = fc
+  .tuple(fc.oneof(fc.constant([]), leasedAppend), fc.array(command, { maxLength: 8, size: 'max' }))
+  .map(([append, others]) => [...append, ...others])
+
 const opening: readonly Command[] = [
   { type: 'grantLease', lease: first, ttl: 60, ...admin },
   { type: 'updateStore', name: 'default', changes: { maxBytes: 30 }, ...admin },
@@ -80,7 +107,7 @@ const opening: readonly Command[] = [
 
 /** Entries are 15 ms apart, so that some come exactly when a lease expires. */
 export const leaseLog: fc.Arbitrary<Written> = fc
-  .array(fc.array(command, { maxLength: 8, size: 'max' }), { minLength: 4, maxLength: 12, size: 'max' })
+  .array(entry, { minLength: 4, maxLength: 12, size: 'max' })
   .map((entries) =>
     write(
       [opening, ...entries].map((list, at) => {

@@ -22,7 +22,7 @@ import {
   transfer,
 } from '../../support/state-fixtures.ts'
 import { expectLogMatchesModel, expectMatchesModel } from '../model-comparison.ts'
-import { leaseLog } from './lease-logs.ts'
+import { appendReply, leaseLog } from './lease-logs.ts'
 import { transaction } from './logs.ts'
 
 const token = tokens.admin.hash
@@ -50,6 +50,18 @@ describe('a random log with leases and quotas', () => {
       await fc.assert(property, { seed: 1, numRuns: name.startsWith('LevelDB') ? 8 : 60, endOnFailure: true })
     },
   )
+
+  it('has scripts that succeed on leased keys', async () => {
+    const logs = await fc.sample(leaseLog, { seed: 1, numRuns: 60 })
+    const withAppend = logs.filter(({ answers }) =>
+      answers
+        .flat()
+        .some(
+          ({ outcome }) => outcome.type === 'committed' && Buffer.compare(outcome.reply, appendReply) === 0,
+        ),
+    )
+    expect(withAppend.length).toBeGreaterThan(20)
+  })
 
   it('writes the same rows on a member that continues from a snapshot', async () => {
     const property = fc.property(leaseLog, fc.nat(8), async ({ entries, model }, cut) => {
