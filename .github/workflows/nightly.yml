@@ -1,4 +1,5 @@
-# What takes too long for CI: an hour of soak, seeds of the simulator that no earlier run has tried, and other people's tools.
+# What takes too long for CI: an hour of soak, seeds of the simulator that no earlier run has tried, a deeper search of Raft,
+# and other people's tools.
 # docs/internals/testing.md says how to read and repeat a failure.
 name: Nightly
 
@@ -46,6 +47,21 @@ jobs:
       - run: npm ci --no-audit --no-fund
       # The first seed follows from the number of the run, so running a failed job again repeats its seeds.
       - run: npm run sim -- --seed "$((10000000 + 2000 * GITHUB_RUN_NUMBER))" --seeds 2000 --jobs "$(nproc)" --all
+
+  search:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 24
+      - run: npm ci --no-audit --no-fund
+      - run: npm run search -- --states 300000
+      # A sample of each step reaches longer schedules. The seed is the number of the run.
+      - run: npm run search -- --states 300000 --width 100 --seed "$GITHUB_RUN_NUMBER"
 
   # The runner has Java, Maven, Go and Python.
   tools:
