@@ -40,8 +40,8 @@ const minWindowKeys = 5000
 const windowMs = 500
 
 /**
- * A team with fewer keys than this in the window and its queue overtakes the other teams' floods. Such calls may
- * fill the window up to twice its size.
+ * A team with fewer keys than this in the window and its queue overtakes the other teams' floods. Such calls have
+ * a second window of the same size, because they could otherwise keep the first window full for ever.
  */
 const guaranteedKeysPerTeam = 1000
 
@@ -61,6 +61,8 @@ export class BulkWindow {
   readonly #keysByTeam = new Map<string | undefined, number>()
   #waitingBytes = 0
   #proposedKeys = 0
+  /** The part of `#proposedKeys` in the second window. */
+  #overtakingKeys = 0
   /** The applied keys. The count fades over `windowMs`, but not while no keys are proposed. */
   #recentKeys = 0
   #fadedAt = 0
@@ -76,9 +78,7 @@ export class BulkWindow {
   }
 
   mustWait({ keyCount = 0, team }: WaitOptions): boolean {
-    return (
-      keyCount >= minBulkKeys && (this.#waitingCalls.size > 0 || this.#isFull) && !this.#mayOvertake(team)
-    )
+    return keyCount >= minBulkKeys && this.#hasQueue && !this.#mayOvertake(team)
   }
 
   /** Calls `propose` when the window has room, and settles with its results. Or refuses all commands. */
@@ -90,7 +90,7 @@ export class BulkWindow {
     const { keyCount = 0 } = wait
     if (keyCount < minBulkKeys) return propose()
     if (!this.mustWait(wait)) {
-      const proposal = this.#start(wait, propose)
+      const proposal = this.#start(wait, propose, { overtakes: this.#hasQueue })
       this.#advance()
       return proposal
     }
@@ -156,14 +156,18 @@ export class BulkWindow {
     return waiter.promise
   }
 
+  get #hasQueue(): boolean {
+    return this.#waitingCalls.size > 0 || this.#isFull
+  }
+
   get #isFull(): boolean {
-    return this.#proposedKeys >= minWindowKeys + this.#recentKeys
+    return this.#proposedKeys - this.#overtakingKeys >= minWindowKeys + this.#recentKeys
   }
 
   #mayOvertake(team: string | undefined): boolean {
     return (
       (this.#keysByTeam.get(team) ?? 0) < guaranteedKeysPerTeam &&
-      this.#proposedKeys < 2 * (minWindowKeys + this.#recentKeys)
+      this.#overtakingKeys < minWindowKeys + this.#recentKeys
     )
   }
 
@@ -173,14 +177,20 @@ export class BulkWindow {
     else this.#keysByTeam.set(team, keys)
   }
 
-  #start(wait: WaitOptions, propose: () => Promise<CommandResults>): Promise<CommandResults> {
+  #start(
+    wait: WaitOptions,
+    propose: () => Promise<CommandResults>,
+    { overtakes = false } = {},
+  ): Promise<CommandResults> {
     const { keyCount = 0 } = wait
     const startedAt = this.#fade()
     this.#proposedKeys += keyCount
+    if (overtakes) this.#overtakingKeys += keyCount
     this.#countTeamKeys(wait, 1)
     const finish = (appliedKeys: number): void => {
       const now = this.#fade()
       this.#proposedKeys -= keyCount
+      if (overtakes) this.#overtakingKeys -= keyCount
       this.#countTeamKeys(wait, -1)
       this.#recentKeys += appliedKeys
       if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)

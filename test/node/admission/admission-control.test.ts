@@ -206,9 +206,38 @@ describe('a flood of bulk writes', () => {
   })
 
   it('from many teams fills at most twice the window', async () => {
-    const { proposed, load } = setUp()
+    const { proposed, inLog, load } = setUp()
     for (let team = 0; team < 20; team++) void load(1, { team: `${team}` })
     await nextTurn()
     expect(proposed).toHaveLength(10)
+    inLog.pop()?.(new TrivetError('no-leader', 'No leader'))
+    await nextTurn()
+    expect(proposed).toHaveLength(10)
+    void load(2, { team: 'late' })
+    expect(proposed).toHaveLength(11)
+  })
+
+  it('lets a team overtake again once its waiting call has hung up', async () => {
+    const { proposed, inLog, load } = setUp()
+    const client = new AbortController()
+    void load(5, { team: 'import' })
+    const abandoned = load(2, { team: 'shop', signal: client.signal })
+    client.abort(new Error('gone'))
+    await expect(abandoned).rejects.toThrow('gone')
+    inLog.pop()?.(new TrivetError('no-leader', 'No leader'))
+    await nextTurn()
+    void load(2, { team: 'shop' })
+    expect(proposed).toEqual([...'0123400'])
+  })
+
+  it('from many teams that keep overtaking starves no call that waits', async () => {
+    const { proposed, execute, apply, load } = setUp()
+    for (let team = 0; team < 10; team++) void load(1, { team: `${team}` })
+    void execute([set('waiting', '')], { keyCount: 1000, team: 'shop' })
+    for (let team = 0; team < 10; team++) {
+      await apply(200)
+      void load(1, { team: `${team}` })
+    }
+    expect(proposed).toContain('waiting')
   })
 })
