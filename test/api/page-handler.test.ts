@@ -1,9 +1,11 @@
 // Compares the handler that serves pages without Fastify with Fastify's route, which gets escaped store names.
 
+import { connect } from 'node:net'
 import { expect, test } from 'vitest'
+import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../support/bootstrap.ts'
 import type { Answered, Asked } from '../support/http-client.ts'
-import { startApiFixture } from './api-fixture.ts'
+import { fastPolling, startApiFixture } from './api-fixture.ts'
 
 const origin = 'https://app.example.com'
 
@@ -38,4 +40,21 @@ test('a page is the same with and without the router', async () => {
     expect(direct.status, query).toBe(status)
     expect(direct, query).toEqual(withoutIds(await as('GET', `/v1/stores/def%61ult/keys${query}`, asked)))
   }
+})
+
+test('pages hold memory until their client reads them or hangs up', async () => {
+  const { api, as } = await startApiFixture()
+  for (let key = 0; key < 40; key++)
+    await as('PUT', `/v1/stores/default/keys/${key}`, { body: 'v'.repeat(60_000) })
+  const reservedBytes = async () =>
+    Number(/^trivet_queue_size\{queue="answers".* (\d+)$/m.exec((await as('GET', '/metrics')).text)?.[1])
+  const path = '/v1/stores/default/keys?values=true'
+  const socket = connect(api.address.port, '127.0.0.1')
+  await eventually(async () => {
+    socket.write(`GET ${path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${secrets.admin}\r\n\r\n`)
+    expect(await reservedBytes()).toBeGreaterThan(2 ** 20)
+  }, fastPolling)
+  socket.destroy()
+  expect((await as('GET', path)).status).toBe(200)
+  await eventually(async () => expect(await reservedBytes()).toBe(0), fastPolling)
 })

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { compactionSteps } from '../../src/store/leveldb/compaction-steps.ts'
@@ -143,6 +143,19 @@ describe('while disk space is low', () => {
     machine.state.maintain(lowSpace)
     expect(await machine.state.reads.openWatchLog()).toMatchObject({ since: 0 })
   })
+})
+
+it('a round of compaction waits up to 5 s for a burst of writes', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  let now = 0
+  const machine = await testStates.open(level, { clock: { ...realClock, monotonic: () => now } })
+  using sweepFiles = vi.spyOn(level, 'sweepFiles')
+  for (now of [10_000, 14_999, 15_000]) {
+    await machine.run(...Array.from({ length: 1000 }, (_, n) => set(`${n}`, `${now}`)))
+    machine.state.maintain(ampleSpace)
+  }
+  expect(sweepFiles.mock.calls.map(([{ includesLast }]) => includesLast)).toEqual([false, false, true])
 })
 
 it('splits the compaction of a key range into steps without gaps', () => {

@@ -1,0 +1,77 @@
+// Tests how the commands of one call are cut into messages and log entries (rules 16 and 22).
+
+import { expect, it } from 'vitest'
+import { defaultBounds } from '../../../src/node/model/replica-environment.ts'
+import { Proposer } from '../../../src/node/writes/proposer.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
+import { decodeEntryData } from '../../../src/store/commands/entry-data.ts'
+import type { Command, CommandBatch } from '../../../src/store/model/commands.ts'
+import { featureVersions } from '../../../src/store/model/features.ts'
+import { RaftCluster } from '../../raft/raft-cluster.ts'
+import { bytes, del, set, tokens } from '../../support/state-fixtures.ts'
+
+const { orderedForwards } = featureVersions
+
+const numbersOf = ({ commands }: CommandBatch) => commands.map(({ number }) => number)
+
+/** Dispatches one call, and returns the numbers of its commands in each message and in each log entry. */
+function dispatch(
+  self: 'leader' | 'follower',
+  commands: readonly Command[],
+  version: number = orderedForwards,
+) {
+  const cluster = new RaftCluster({
+    members: ['leader', 'follower'],
+    random: (id) => (id === 'leader' ? 0 : 0.9),
+  })
+  cluster.run(30)
+  const raft = cluster.raft(self)
+  const messages: number[][] = []
+  const proposer = new Proposer({
+    self,
+    raft,
+    bounds: { ...defaultBounds, entryBytes: 2500 },
+    evaluators: new Set(),
+    inquireAfterMs: 1000,
+    clock: realClock,
+    send: (_, message) => {
+      if (message.type === 'forward') messages.push(numbersOf(message.batch))
+      return true
+    },
+    areDisksFull: () => false,
+    commandVersion: () => version,
+    logTime: () => 0,
+  })
+  proposer.proposals.setIncarnation(1)
+  void proposer.proposals.addMany(
+    commands.map((command) => encodeCommand(command, version)),
+    { deadline: Infinity },
+  )
+  proposer.dispatch({ isSaving: false })
+  const entries = raft.log.cachedUnappliedEntries.map(
+    (entry) => entry.type === 'commands' && decodeEntryData(entry.data).batches.flatMap(numbersOf),
+  )
+  return { messages, entries }
+}
+
+it('a follower holds an overlapping command back only if the leader may be too old to keep the order', () => {
+  const commands = [set('a', ''), del('a'), set('b', '')]
+  expect(dispatch('follower', commands).messages).toEqual([[1, 2, 3]])
+  expect(dispatch('follower', commands, orderedForwards - 1).messages).toEqual([[1, 3]])
+})
+
+it('a log entry keeps within its size, unless it has a single command', () => {
+  const commands = [1000, 1000, 1000, 3000, 1, 1].map((size) => set('a', 'v'.repeat(size)))
+  expect(dispatch('leader', commands).entries).toEqual([[1, 2], [3], [4], [5, 6]])
+})
+
+it('a range delete ends its log entry', () => {
+  const range: Command = {
+    type: 'deleteRange',
+    token: tokens.admin.hash,
+    store: 'default',
+    prefix: bytes('a'),
+  }
+  expect(dispatch('leader', [set('a', ''), range, set('b', '')]).entries).toEqual([[1, 2], [3]])
+})
