@@ -13,16 +13,13 @@ type ChaosFlags = {
   readonly rate?: number
   readonly clients?: number
   readonly threads?: number
+  readonly heavy?: boolean
   readonly report: string
   readonly history?: string
 }
 
-const defaultsByMode = {
-  withoutCommand: { seconds: 60, nodes: 5, rate: 150, clients: 16 },
-  // The defaults if the user gives a command to run. The built-in clients then create little load, so that
-  // the command has most of the machine.
-  withCommand: { seconds: 86_400, nodes: 3, rate: 20, clients: 4 },
-}
+/** With a command, the built-in clients create little load, so that the command has most of the machine. */
+const defaultsWithCommand = { seconds: 86_400, nodes: 3, rate: 20, clients: 4 }
 
 /** Adds `trivet chaos`. Calls `setExitStatus` with the exit status of the run. */
 export function addChaosCommand(program: Command, setExitStatus: (status: number) => void): void {
@@ -39,36 +36,33 @@ export function addChaosCommand(program: Command, setExitStatus: (status: number
       'duration of the faults (default: 60, or until the command ends)',
       wholeNumberParser(5, 86_400),
     )
-    .option('--nodes <count>', 'number of nodes (default: 5, or 3 with a command)', wholeNumberParser(3, 9))
+    .option('--nodes <count>', 'number of nodes (default: 3)', wholeNumberParser(3, 9))
     .option('--seed <number>', 'seed of the fault schedule (default: random)', wholeNumberParser(0, 2 ** 31))
     .option('--faults <names>', 'comma-separated faults, none or all', 'all')
     .option(
       '--rate <count>',
-      'calls per second of the built-in clients (default: 150, or 20 with a command)',
+      'calls per second of the built-in clients (default: 60, or 20 with a command)',
       wholeNumberParser(1, 10_000),
     )
     .option(
       '--clients <count>',
-      'number of built-in clients (default: 16, or 4 with a command)',
+      'number of built-in clients (default: 8, or 4 with a command)',
       wholeNumberParser(1, 500),
     )
-    .option(
-      '--threads <count>',
-      'client threads per node (default: 2 on Linux, otherwise 1)',
-      wholeNumberParser(0, 8),
-    )
+    .option('--threads <count>', 'client threads per node (default: 0)', wholeNumberParser(0, 8))
+    .option('--heavy', 'for a large machine: more nodes, threads, calls and listings, and longer faults')
     .option('--report <file>', 'file for the HTML report', 'chaos-report.html')
     .option('--history <file>', 'file for the calls of the built-in clients, as JSON lines')
     .addHelpText('after', () => faultHelp + helpExample('chaos --faults kill,partition -- npm test'))
     .action(async (command: readonly string[], { report, history, ...flags }: ChaosFlags) => {
       requireSupportedPlatform()
       const faults = await parseFaults(flags.faults, chaosCommand)
-      const modeDefaults =
-        command.length === 0 ? defaultsByMode.withoutCommand : { ...defaultsByMode.withCommand, command }
+      const modeDefaults = command.length === 0 ? { seconds: 60 } : { ...defaultsWithCommand, command }
+      const { profileOf } = await import('../../testing/chaos/profiles.ts')
       const { runInTerminal } = await import('../../testing/chaos/terminal.ts')
       setExitStatus(
         await runInTerminal(
-          { seed: randomInt(1, 1_000_000), ...modeDefaults, ...flags, faults },
+          { seed: randomInt(1, 1_000_000), ...profileOf(flags).flags, ...modeDefaults, ...flags, faults },
           { report, history },
         ),
       )

@@ -1,13 +1,16 @@
 // One chaos run: bootstraps a cluster, starts the clients, injects one fault after another, and checks the
 // results at the end.
 
+import { once } from 'node:events'
 import { rmSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { History, type HistoryEvent } from '../linearizability/history.ts'
+import { checkInThread } from './checks/check-thread.ts'
+import { measureCpuWait, overloadNotes } from './checks/conclusion.ts'
 import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
 import { type RoleChange, RoleObserver } from './checks/observer.ts'
 import { fetchAllReplicaContents, type ReplicaContents } from './checks/replicas.ts'
-import { findViolations, type RunFindings, type StepRecord, type Violation } from './checks/verdict.ts'
+import type { RunFindings, StepRecord, Violation } from './checks/verdict.ts'
 import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
@@ -17,13 +20,14 @@ import { startOrderClients } from './clients/ordered-writes.ts'
 import { ListingAndWatchClients } from './clients/readers.ts'
 import { type UnexpectedResponse, Workload } from './clients/workload.ts'
 import { buildDiskHook } from './cluster/disk-control.ts'
-import { defaultThreads, hasProcfs, host } from './cluster/local-nodes.ts'
+import { hasProcfs, host } from './cluster/local-nodes.ts'
 import { type Crash, ProcessCluster } from './cluster/process-cluster.ts'
 import { startRedisBalancer } from './cluster/redis-balancer.ts'
 import { FaultTargets, type InjectedFault, type PlannedFault } from './faults/fault.ts'
 import { faultNamed } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, type SkippedFaults, selectFaults } from './faults/selection.ts'
+import { profileOf } from './profiles.ts'
 import { type CommandRecord, runCommand } from './user-command.ts'
 
 export type RunOptions = {
@@ -35,8 +39,10 @@ export type RunOptions = {
   /** The total number of calls per second, over all clients. */
   readonly rate: number
   readonly clients: number
-  /** The number of client threads of each node. Default: `defaultThreads`. */
-  readonly threads?: number
+  /** The number of client threads of each node. */
+  readonly threads: number
+  /** Selects the heavy profile of `profiles.ts`. */
+  readonly heavy?: boolean
   /** The main file of the `trivet` executable that the nodes run. Default: that of the running executable. */
   readonly main?: string
   /**
@@ -44,14 +50,16 @@ export type RunOptions = {
    * the faults.
    */
   readonly command?: readonly string[]
-  /** Aborting this signal stops the faults and the user's command. The final checks still run. */
+  /** Aborting this signal stops the faults and the user's command. The final checks get a few seconds. */
   readonly signal?: AbortSignal
 }
 
 /** Receives the progress of a run. */
 export type RunListener = {
-  /** Called with one line of text when a fault or a phase of the run begins. */
+  /** Called with one line of text for each event, such as a fault. */
   readonly log: (line: string) => void
+  /** Called when a phase before or after the faults begins. */
+  readonly onPhase: (description: string) => void
   /** Called once the clients have started, with a live view of the run. */
   readonly onClientsStarted: (view: LiveRunView) => void
 }
@@ -59,6 +67,8 @@ export type RunListener = {
 export type LiveRunView = {
   /** Milliseconds since the run began. */
   readonly now: () => number
+  /** When the clients are planned to stop. A slow recovery delays that. */
+  readonly plannedEndMs: number
   readonly events: readonly HistoryEvent[]
   readonly roles: ReadonlyMap<string, RoleChange>
   readonly steps: readonly StepRecord[]
@@ -78,13 +88,24 @@ export type ChaosOutcome = Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 
   readonly events: readonly HistoryEvent[]
   readonly steps: readonly StepRecord[]
   readonly roleChanges: readonly RoleChange[]
+  /** All checks that did not pass. `conclusionOf` says what they mean. */
   readonly violations: readonly Violation[]
+  /** The share of the run in which the clients waited for a processor. */
+  readonly cpuWaitShare: number
   readonly replicas: readonly ReplicaContents[]
   /** The number of requests that clients abandoned on purpose. */
   readonly abandonedRequestCount: number
   /** The directory with the nodes' data and logs. Undefined if it was deleted because the run passed. */
   readonly keptDirectory: string | undefined
 }
+
+/** The run was stopped before its clients had started, so there is nothing to check. */
+export class StoppedAtStartError extends Error {}
+
+/** How long a stopped run may still use its cluster, and then search its history. */
+const stopGraceMs = { cluster: 4000, search: 2000 }
+
+type FinalFindings = Pick<RunFindings, 'replicas' | 'leaks' | 'finalCheckError' | 'isCutShort'>
 
 /** The deadline for all nodes to serve clients again after a fault has ended, in seconds. */
 const recoverySeconds = 60
@@ -115,11 +136,13 @@ const internalErrorPattern = /^\S+ error a (request|stream|stream of keys|comman
  * fault can explain, such as a cluster that never starts.
  */
 export async function runChaos(options: RunOptions, listener: RunListener): Promise<ChaosOutcome> {
-  const { nodes, seed, main, threads = defaultThreads } = options
+  const { nodes, seed, main, threads, signal } = options
+  listener.onPhase(`starting ${nodes} nodes`)
   // The disk hook is built only if a fault needs it, because it intercepts every disk call of the nodes.
   const needsDiskHook =
     options.faults === 'all' || options.faults.some((name) => faultNamed(name).needsDiskHook)
   using diskHook = needsDiskHook ? await buildDiskHook() : undefined
+  if (signal?.aborted === true) throw new StoppedAtStartError()
   const { names: faultNames, skipped } = selectFaults(options.faults, {
     diskHookUnavailableReason: diskHook?.unavailableReason,
     hasProcfs,
@@ -145,14 +168,32 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
       rmSync(cluster.directory, { recursive: true, force: true, maxRetries: 3 })
   })
   const run = new ChaosRun(cluster, options, listener)
-  const { findings, durationMs, startedAt } = await run.execute(faultNames).catch((error: unknown) => {
-    throw new Error(`${messageOf(error)}\nData and logs of the nodes: ${cluster.directory}`, { cause: error })
+  const startedAt = new Date()
+  const cpuWaitSoFar = measureCpuWait()
+  const { findings, durationMs } = await run.execute(faultNames).catch((error: unknown) => {
+    if (error instanceof StoppedAtStartError) {
+      cluster.keepsFiles = false
+      throw error
+    }
+    const lines = [
+      messageOf(error),
+      ...overloadNotes(cpuWaitSoFar()),
+      `Data and logs of the nodes: ${cluster.directory}`,
+    ]
+    throw new Error(lines.join('\n'), { cause: error })
   })
-  const violations = findViolations(findings)
-  const { events, steps, replicas, listingsAndWatches, repairs, peakMemoryBytes } = findings
-  const keepsFiles = violations.length > 0 || process.env['TRIVET_TEST_KEEP'] !== undefined
-  cluster.keepsFiles = keepsFiles
+  const cpuWaitShare = cpuWaitSoFar()
+  const checkMs = Math.max(profileOf(options).checkMs, durationMs / 2)
+  listener.onPhase(`checking the history, for at most ${Math.round(checkMs / 1000)} s`)
   await cluster[Symbol.asyncDispose]()
+  const violations = await checkInThread(
+    findings,
+    Promise.race([delay(checkMs, undefined, { ref: false }), afterAbort(signal, stopGraceMs.search)]),
+  )
+  const { events, steps, replicas, listingsAndWatches, repairs, peakMemoryBytes } = findings
+  const isWorthExamining = violations.some(({ type }) => type !== 'undecided')
+  const keepsFiles = isWorthExamining || process.env['TRIVET_TEST_KEEP'] !== undefined
+  if (!keepsFiles) rmSync(cluster.directory, { recursive: true, force: true, maxRetries: 3 })
   return {
     options,
     faults: faultNames,
@@ -165,6 +206,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     steps,
     roleChanges: run.observer.roleChanges,
     violations,
+    cpuWaitShare,
     replicas,
     listingsAndWatches,
     repairs,
@@ -172,6 +214,12 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     abandonedRequestCount: run.abortingClients.abandonedCount,
     keptDirectory: keepsFiles ? cluster.directory : undefined,
   }
+}
+
+/** Resolves `ms` milliseconds after the signal has aborted, and never without a signal. */
+async function afterAbort(signal: AbortSignal | undefined, ms: number): Promise<undefined> {
+  if (signal?.aborted !== true) await once(signal ?? new EventTarget(), 'abort')
+  return delay(ms, undefined, { ref: false })
 }
 
 function onExit(cleanUp: () => void): Disposable {
@@ -207,6 +255,10 @@ class ChaosRun {
   readonly #loggedErrors: UnexpectedResponse[] = []
   readonly #commandEnded = new AbortController()
   #currentFault: string | undefined
+  /** The step that has begun, but from which the nodes have not yet recovered. */
+  #openStep: Pick<StepRecord, 'number' | 'startedAtMs' | 'injections'> | undefined
+  #clientsStoppedAtMs: number | undefined
+  #hasEnded = false
 
   constructor(cluster: ProcessCluster, options: RunOptions, listener: RunListener) {
     this.#cluster = cluster
@@ -216,7 +268,7 @@ class ChaosRun {
     this.observer = new RoleObserver(cluster, now)
     const { seed, clients, rate } = options
     this.#workload = new Workload(cluster, this.#history, { seed, clients, rate, now })
-    this.#clientLoops = new ClientLoops({ seed, now })
+    this.#clientLoops = new ClientLoops({ seed, now, pauseFactor: profileOf(options).pauseFactor })
     this.#readers = new ListingAndWatchClients(cluster, () => this.#workload.highestAcknowledgedRevision)
     this.abortingClients = new AbortingClients(cluster)
     this.#memoryAndRepairMonitor = new MemoryAndRepairMonitor(cluster, now)
@@ -235,17 +287,49 @@ class ChaosRun {
 
   async execute(
     faultNames: readonly string[],
-  ): Promise<{ readonly findings: RunFindings; readonly durationMs: number; readonly startedAt: Date }> {
+  ): Promise<{ readonly findings: RunFindings; readonly durationMs: number }> {
+    const { command, seconds, signal } = this.#options
+    const initialResources = await Promise.race([this.#startCluster(), afterAbort(signal, 0)])
+    if (initialResources === undefined) throw new StoppedAtStartError()
+    using _sampling = setInterval(() => this.#memoryAndRepairMonitor.sample(), 250)
+    const plannedEndMs = this.#now() + seconds * 1000
+    this.#startClients(plannedEndMs)
+    const commandEnd = command === undefined ? Promise.resolve() : this.#runCommand(command)
+    const finalFindings = await Promise.race([
+      Promise.all([this.#injectFaults(faultNames, plannedEndMs), commandEnd]).then(() =>
+        this.#finish(initialResources),
+      ),
+      // A fault or a recovery can wait for a minute, so a stopped run abandons it.
+      commandEnd.then(() => afterAbort(signal, stopGraceMs.cluster)),
+    ])
+    this.#hasEnded = true
+    const stopping = Promise.all([this.observer.stop(), this.#workload.stop(), this.#clientLoops.stop()])
+    await Promise.race([stopping, afterAbort(signal, 0)])
+    // The findings of an abandoned run are copied, because its last calls go on changing them.
+    const findings =
+      finalFindings === undefined
+        ? structuredClone(this.#findings({ replicas: [], leaks: [], isCutShort: true }))
+        : this.#findings(finalFindings)
+    return { findings, durationMs: this.#clientsStoppedAtMs ?? this.#now() }
+  }
+
+  /** Resolves with the resources of a node that has had no clients yet. */
+  async #startCluster(): Promise<NodeResources> {
     const cluster = this.#cluster
-    const startedAt = new Date()
     for (const id of cluster.ids) cluster.start(id)
     await cluster.waitUntilAllServe(recoverySeconds)
     const initialResources = await resourcesOf(cluster, 'n1')
-    using _sampling = setInterval(() => this.#memoryAndRepairMonitor.sample(), 250)
     this.#startTime = performance.now()
+    if (this.#options.command === undefined) {
+      this.#listener.onPhase('writing the first keys')
+      await this.#workload.writeLargeKeys()
+    }
+    return initialResources
+  }
+
+  #startClients(plannedEndMs: number): void {
+    const cluster = this.#cluster
     const { command } = this.#options
-    if (command === undefined) await this.#workload.writeLargeKeys()
-    const faultDeadline = this.#now() + this.#options.seconds * 1000
     this.observer.start()
     this.#workload.start()
     if (command === undefined) {
@@ -261,24 +345,35 @@ class ChaosRun {
     }
     this.#listener.onClientsStarted({
       now: () => this.#now(),
+      plannedEndMs,
       events: this.#history.events,
       roles: this.observer.currentRoles,
       steps: this.#steps,
       describeCurrentFault: () => this.#currentFault,
     })
-    await Promise.all([this.#injectFaults(faultNames, faultDeadline), command && this.#runCommand(command)])
+  }
+
+  async #finish(initialResources: NodeResources): Promise<FinalFindings | undefined> {
     await Promise.all([this.#workload.stop(), this.#clientLoops.stop()])
-    const durationMs = this.#now()
-    this.#listener.log('reading everything through every node')
-    const finalFindings = await this.#runFinalChecks(initialResources)
-    await this.observer.stop()
+    if (this.#hasEnded) return undefined
+    this.#clientsStoppedAtMs = this.#now()
+    this.#listener.onPhase('reading everything through every node')
+    return this.#runFinalChecks(initialResources)
+  }
+
+  #findings(finalFindings: FinalFindings): RunFindings {
+    // An abandoned step is included, because its fault may explain a repair.
+    const openSteps =
+      this.#openStep === undefined || this.#openStep.injections.length === 0
+        ? []
+        : [{ ...this.#openStep, healedAtMs: this.#now(), recoveredAtMs: undefined }]
     this.#memoryAndRepairMonitor.sample()
     const { repairs, peakMemoryBytes } = this.#memoryAndRepairMonitor
     const { listings, watches } = this.#readers
     const { splitBrains } = this.observer
-    const findings: RunFindings = {
+    return {
       events: this.#history.events,
-      steps: this.#steps,
+      steps: [...this.#steps, ...openSteps],
       unexpectedResponses: [
         ...this.#workload.unexpectedResponses,
         ...this.#clientLoops.unexpectedResponses,
@@ -291,7 +386,6 @@ class ChaosRun {
       splitBrains,
       ...finalFindings,
     }
-    return { findings, durationMs, startedAt }
   }
 
   /**
@@ -299,11 +393,10 @@ class ChaosRun {
    * from a step, because further steps would show nothing new.
    */
   async #injectFaults(faultNames: readonly string[], faultDeadline: number): Promise<void> {
-    const { seed, seconds, command } = this.#options
-    // Stop injecting faults a while before the clients stop, so that leaks have time to build up. Faults
-    // restart nodes, and a restart releases the leaked resources that the final check looks for.
-    const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
-    for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames })) {
+    const { seed, seconds, command, heavy } = this.#options
+    const { faultFreeShare } = profileOf(this.#options)
+    const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 1000 * faultFreeShare) : 0
+    for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames, heavy })) {
       if (
         !step.isFixedFirstStep &&
         this.#now() + step.pauseBeforeMs + step.faultMs > faultDeadline - faultFreeEndMs
@@ -311,6 +404,7 @@ class ChaosRun {
         break
       if (!(await this.#wait(step.pauseBeforeMs))) return
       const stepRecord = await this.#runStep(step)
+      this.#openStep = undefined
       this.#steps.push(stepRecord)
       if (stepRecord.failure !== undefined) return
     }
@@ -342,6 +436,7 @@ class ChaosRun {
     const startedAtMs = this.#now()
     const injectedFaults: InjectedFault[] = []
     const injections: StepRecord['injections'][number][] = []
+    this.#openStep = { number: step.number, startedAtMs, injections }
     let failure: string | undefined
     try {
       for (const injection of step.injections) {
@@ -388,9 +483,7 @@ class ChaosRun {
     return faultNamed(injection.fault).begin(targets)
   }
 
-  async #runFinalChecks(
-    initialResources: NodeResources,
-  ): Promise<Pick<RunFindings, 'replicas' | 'leaks' | 'finalCheckError'>> {
+  async #runFinalChecks(initialResources: NodeResources): Promise<FinalFindings> {
     try {
       // If the cluster has already missed the deadline for a recovery, it gets only a short wait.
       const hasUnrecoveredStep = this.#steps.some(({ recoveredAtMs }) => recoveredAtMs === undefined)

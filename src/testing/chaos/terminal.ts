@@ -5,17 +5,24 @@ import { constants, existsSync } from 'node:fs'
 import { access, appendFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { serializeHistory } from '../linearizability/history.ts'
+import { conclusionOf } from './checks/conclusion.ts'
 import { reportPage } from './report/page.ts'
 import { Progress } from './report/progress.ts'
 import { summaryOf } from './report/summary.ts'
-import { type RunOptions, runChaos } from './run.ts'
+import { type RunOptions, runChaos, StoppedAtStartError } from './run.ts'
 import { statusOfSignal } from './user-command.ts'
 
 type OutputPaths = { readonly report: string; readonly history: string | undefined }
 
+/** 5 is the status of an unknown outcome in the other commands too. */
+const exitStatusByConclusion = { passed: 0, violated: 1, undecided: 5, overloaded: 5 }
+
+/** Signals within this time count as one, because npm forwards the Ctrl-C that the terminal has already sent. */
+const repeatedSignalMs = 500
+
 /**
  * Performs a chaos run, and resolves with the exit status of the user's command. Without a command, the
- * status is 1 if there was a violation, and otherwise 0.
+ * status tells the run's conclusion.
  */
 export async function runInTerminal(options: RunOptions, { report, history }: OutputPaths): Promise<number> {
   await checkWritable(report)
@@ -24,11 +31,14 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
   const output = options.command === undefined ? process.stdout : process.stderr
   const progress = new Progress(options, output)
   const stopController = new AbortController()
+  let stoppedAt = Number.NEGATIVE_INFINITY
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => {
+      if (performance.now() - stoppedAt < repeatedSignalMs) return
+      stoppedAt = performance.now()
       // A second signal exits at once. The exit handlers kill the nodes and the user's command.
       if (stopController.signal.aborted) process.exit(statusOfSignal(signal))
-      progress.log('stopping the faults and checking the run; press Ctrl-C again to exit at once')
+      progress.log('stopping; press Ctrl-C again to exit at once')
       stopController.abort(signal)
     })
   }
@@ -36,9 +46,13 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
     // Stops the run if the output's reader has closed the pipe, as in `trivet chaos | head`.
     stream.on('error', () => stopController.abort('SIGTERM'))
   }
-  const outcome = await runChaos({ ...options, signal: stopController.signal }, progress).finally(() =>
-    progress.end(),
-  )
+  const outcome = await runChaos({ ...options, signal: stopController.signal }, progress)
+    .catch((error: unknown) => {
+      if (error instanceof StoppedAtStartError) return undefined
+      throw error
+    })
+    .finally(() => progress.end())
+  if (outcome === undefined) return statusOfSignal(stopController.signal.reason)
   output.write(summaryOf(outcome))
   await writeFile(report, reportPage(outcome))
   output.write(`report: ${resolve(report)}\n`)
@@ -46,7 +60,7 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
     await writeFile(history, serializeHistory(outcome.events))
     output.write(`history: ${resolve(history)}\n`)
   }
-  return outcome.command?.exitStatus ?? (outcome.violations.length === 0 ? 0 : 1)
+  return outcome.command?.exitStatus ?? exitStatusByConclusion[conclusionOf(outcome).type]
 }
 
 /** Checks that an output file can be written, so that a bad path fails before the run instead of after it. */

@@ -2,7 +2,7 @@
 // violation.
 
 import type { Call, Model } from './model.ts'
-import { type StepBudget, search } from './search.ts'
+import { type SearchResult, type StepBudget, search } from './search.ts'
 
 export type Verdict<O, R> =
   | { readonly type: 'linearizable'; readonly steps: number }
@@ -28,7 +28,12 @@ export type CheckOptions = {
    * search finds a violation, minimizing it may take up to a fifth of this number in addition.
    */
   readonly maxSteps?: number
+  /** Ends the check early. A violation that is already found is still reported, with more calls than needed. */
+  readonly shouldStop?: (() => boolean) | undefined
 }
+
+/** A group that needs more steps is searched again after all others, so that it cannot hide their violations. */
+const firstAttemptSteps = 1_000_000
 
 /**
  * Checks a history, and returns the first violation. Keys that no call connects are checked separately. The
@@ -37,16 +42,21 @@ export type CheckOptions = {
 export function checkLinearizability<S, O, R>(
   model: Model<S, O, R>,
   calls: readonly Call<O, R>[],
-  { maxSteps = 50_000_000 }: CheckOptions = {},
+  { maxSteps = 50_000_000, shouldStop }: CheckOptions = {},
 ): Verdict<O, R> {
-  const budget: StepBudget = { remainingSteps: maxSteps }
+  const budget: StepBudget = { remainingSteps: maxSteps, shouldStop }
   const undecidedKeys: string[] = []
-  for (const group of independentGroupsOf(model, calls)) {
-    const searchResult = search(model, group, budget)
-    if (searchResult.type === 'undecided') undecidedKeys.push(...keysOf(model, group))
+  const attempts = independentGroupsOf(model, calls).map((group) => ({ group, stepLimit: firstAttemptSteps }))
+  for (const { group, stepLimit } of attempts) {
+    const searchResult = searchWithin(model, group, budget, stepLimit)
+    if (searchResult.type === 'undecided') {
+      if (stepLimit < maxSteps) attempts.push({ group, stepLimit: maxSteps })
+      else undecidedKeys.push(...keysOf(model, group))
+    }
     if (searchResult.type !== 'none') continue
     const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.lastRelevantStartTime), {
       remainingSteps: maxSteps / 5,
+      shouldStop,
     })
     const steps = maxSteps - budget.remainingSteps
     const text = renderViolation(model, group, minimalCalls)
@@ -56,6 +66,21 @@ export function checkLinearizability<S, O, R>(
   return undecidedKeys.length > 0
     ? { type: 'undecided', steps, keys: undecidedKeys }
     : { type: 'linearizable', steps }
+}
+
+/** Searches with at most `stepLimit` of the budget's steps. */
+function searchWithin<S, O, R>(
+  model: Model<S, O, R>,
+  calls: readonly Call<O, R>[],
+  budget: StepBudget,
+  stepLimit: number,
+): SearchResult {
+  const grantedSteps = Math.min(budget.remainingSteps, stepLimit)
+  const attemptBudget = { ...budget, remainingSteps: grantedSteps }
+  const searchResult = search(model, calls, attemptBudget)
+  budget.remainingSteps -= grantedSteps - attemptBudget.remainingSteps
+  if (budget.shouldStop?.() === true) budget.remainingSteps = 0
+  return searchResult
 }
 
 /** Groups the calls that touch the same keys, directly or through other calls. */
@@ -109,10 +134,7 @@ function minimizeViolation<S, O, R>(
   const stillViolates = (weakerCalls: readonly Call<O, R>[]): boolean => {
     // Give each attempt only part of the step budget. One hard attempt must not prevent the later attempts,
     // which may be easy.
-    const attemptBudget = { remainingSteps: Math.min(budget.remainingSteps, 1_000_000) }
-    const grantedSteps = attemptBudget.remainingSteps
-    const searchResult = search(model, weakerCalls, attemptBudget)
-    budget.remainingSteps -= grantedSteps - attemptBudget.remainingSteps
+    const searchResult = searchWithin(model, weakerCalls, budget, 1_000_000)
     if (searchResult.type === 'none')
       remainingCalls = callsStartedBy(weakerCalls, searchResult.lastRelevantStartTime)
     return searchResult.type === 'none'

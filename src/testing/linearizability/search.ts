@@ -23,7 +23,11 @@ export type SearchResult =
   | { readonly type: 'undecided' }
 
 /** How many more steps a search may take. A step is one evaluation of the model. */
-export type StepBudget = { remainingSteps: number }
+export type StepBudget = {
+  remainingSteps: number
+  /** Ends the search early, as if no steps remained. */
+  readonly shouldStop?: (() => boolean) | undefined
+}
 
 type CompletedCall<O, R> = Call<O, R> & { readonly result: R }
 
@@ -125,7 +129,8 @@ class Search<S, O, R> {
         if (!this.#isDeadEnd(position) && this.#visitIfNew(position))
           stack.push({ position, triedSuccessorCount: 0 })
       }
-      if (this.#budget.remainingSteps <= 0) return { type: 'undecided' }
+      if (this.#budget.remainingSteps <= 0 || this.#budget.shouldStop?.() === true)
+        return { type: 'undecided' }
       const frame = stack.at(-1)
       if (frame === undefined)
         return { type: 'none', lastRelevantStartTime: this.#endTimeOf(this.#furthestUnplacedIndex) }

@@ -155,10 +155,11 @@ export function testKit(installed: () => Promise<string>): void {
     const ignoresSignals =
       "process.on('SIGINT', () => console.log('ignored')); console.log('waiting'); process.stdin.resume()"
     const run = await start('oldest', [...chaos, '--faults', 'none', '--', 'node', '-e', ignoresSignals])
-    for (const line of [/waiting/, /ignored/]) {
-      await run.printed(line)
-      run.child.kill('SIGINT')
-    }
+    await run.printed(/waiting/)
+    run.child.kill('SIGINT')
+    await run.printed(/ignored/)
+    // Signals within half a second count as one.
+    setTimeout(() => run.child.kill('SIGINT'), 600)
     expect(await run.ended).toMatchObject({ status: 130, files: [] })
   })
 }

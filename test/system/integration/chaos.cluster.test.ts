@@ -1,12 +1,12 @@
 // Short chaos runs. `npm run chaos` makes the long ones.
 
 import { expect, it } from 'vitest'
-import { runChaos } from '../../../src/testing/chaos/run.ts'
+import { runChaos, StoppedAtStartError } from '../../../src/testing/chaos/run.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { mainFile } from '../../support/executable.ts'
 import { createProcessCluster, defaultThreads } from '../../support/process-cluster.ts'
 
-const quiet = { log: () => {}, onClientsStarted: () => {} }
+const quiet = { log: () => {}, onPhase: () => {}, onClientsStarted: () => {} }
 
 it.concurrent.each([defaultThreads, 0])(
   'a short chaos run with kills, pauses and partitions finds no violation and leaves no files, with %d client threads',
@@ -16,6 +16,7 @@ it.concurrent.each([defaultThreads, 0])(
         nodes: 3,
         threads,
         seconds: threads === 0 ? 15 : 25,
+        heavy: true,
         seed: 3,
         faults: ['kill', 'pause', 'partition'],
         rate: 100,
@@ -35,6 +36,22 @@ it.concurrent.each([defaultThreads, 0])(
     expect(outcome.keptDirectory).toBeUndefined()
   },
 )
+
+it('a chaos run that is stopped while its nodes start ends without waiting for them', async () => {
+  const options = {
+    nodes: 3,
+    threads: 0,
+    seconds: 60,
+    seed: 1,
+    faults: [],
+    rate: 1,
+    clients: 1,
+    main: mainFile,
+  }
+  await expect(runChaos({ ...options, signal: AbortSignal.timeout(100) }, quiet)).rejects.toThrow(
+    StoppedAtStartError,
+  )
+})
 
 it('a chaos cluster routes all peer traffic through its proxies, so that a partitioned node sees no leader', async () => {
   await using cluster = await createProcessCluster({ faults: { seed: 1 } })

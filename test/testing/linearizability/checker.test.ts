@@ -546,6 +546,15 @@ describe("the linearizability checker's search", () => {
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
+  it('finds a violation of one key although an earlier key could use up all steps', () => {
+    const hard = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
+    const wrong = call(3000, 3001, { type: 'get', key: 'other' }, found('never written'))
+    const verdict = checkLinearizability(keyValueModel, [...hard, call(2000, 2001, get, absent), wrong], {
+      maxSteps: 1_100_000,
+    })
+    expect(verdict).toMatchObject({ type: 'violation', keys: ['other'] })
+  })
+
   it('stays fast with 200 writes of unknown outcome whose values no client ever reads', () => {
     const calls: Known[] = Array.from({ length: 200 }, (_, n) => maybe(n, set(`lost ${n}`)))
     for (let round = 0; round < 200; round++) {

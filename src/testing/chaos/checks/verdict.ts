@@ -54,6 +54,8 @@ export type RunFindings = {
   readonly leaks: readonly string[]
   /** The reason why the final checks could not run, if they could not. */
   readonly finalCheckError?: string
+  /** Whether the run was stopped before it had read the nodes' final data. */
+  readonly isCutShort?: true
 }
 
 /** Empty findings, as of a run in which nothing happened. */
@@ -105,10 +107,13 @@ const maxMemoryBytes = 1024 ** 3
 const maxReportedPerType = 20
 
 /** Returns the violations that the findings of a run show. The list is empty if the run passed. */
-export function findViolations(findings: RunFindings): readonly Violation[] {
+export function findViolations(
+  findings: RunFindings,
+  shouldStopSearch?: () => boolean,
+): readonly Violation[] {
   const writes = writesOf(findings.events)
   return [
-    ...linearizabilityViolations(findings.events),
+    ...linearizabilityViolations(findings.events, shouldStopSearch),
     ...lostWrites(writes, findings.replicas),
     ...duplicateWriteViolations(findings.events, writes),
     ...miscountViolations(findings.events, findings.replicas),
@@ -128,13 +133,25 @@ export function findViolations(findings: RunFindings): readonly Violation[] {
     ...(findings.finalCheckError === undefined
       ? []
       : [{ type: 'not-recovered', text: findings.finalCheckError } as const]),
+    ...(findings.isCutShort
+      ? [
+          {
+            type: 'undecided',
+            text: 'The run was stopped before it had compared the replicas and looked for leaks',
+          } as const,
+        ]
+      : []),
     ...findings.steps.flatMap((step) => availabilityViolations(step, findings.events)),
     ...findings.crashes.map(
-      ({ node, exitDescription, output }) =>
-        ({ type: 'death', text: `${node} ${exitDescription}: ${lastLines(output)}` }) as const,
+      ({ node, exitDescription, output, isTimeout }) =>
+        ({
+          type: isTimeout ? 'not-recovered' : 'death',
+          text: `${node} ${exitDescription}: ${lastLines(output)}`,
+        }) as const,
     ),
     ...findings.unexpectedResponses.map(
-      ({ client, text }) => ({ type: 'surprise', text: `${client}: ${text}` }) as const,
+      ({ client, text, isTimeout }) =>
+        ({ type: isTimeout ? 'unavailable' : 'surprise', text: `${client}: ${text}` }) as const,
     ),
     ...findings.splitBrains.map(
       ({ term, nodes }) =>
@@ -186,9 +203,12 @@ function createPerTypeLimitFilter(): (violation: Violation) => boolean {
   }
 }
 
-function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Violation[] {
+function linearizabilityViolations(
+  events: readonly HistoryEvent[],
+  shouldStop?: () => boolean,
+): readonly Violation[] {
   const calls = callsOf(events)
-  const verdict = checkLinearizability(keyValueModel, calls, { maxSteps: 200_000_000 })
+  const verdict = checkLinearizability(keyValueModel, calls, { maxSteps: 200_000_000, shouldStop })
   switch (verdict.type) {
     case 'linearizable':
       return []
@@ -196,7 +216,7 @@ function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Vi
       return [
         {
           type: 'undecided',
-          text: `The linearizability search ran out of steps for ${verdict.keys.join(', ')}`,
+          text: `The linearizability search did not finish for ${verdict.keys.length} keys, such as ${verdict.keys[0]}`,
         },
       ]
     case 'violation': {

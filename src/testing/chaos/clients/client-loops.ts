@@ -13,16 +13,20 @@ export type LoopOptions = {
   readonly seed: number
   /** Milliseconds since the run began. */
   readonly now: () => number
+  /** Multiplies all pauses. Default: 1. */
+  readonly pauseFactor?: number
 }
 
 export class ClientLoops {
   readonly unexpectedResponses: UnexpectedResponse[] = []
   readonly #random: Random
   readonly #now: () => number
+  readonly #pauseFactor: number
   readonly #stopController = new AbortController()
   readonly #runningLoops: Promise<void>[] = []
 
-  constructor({ seed, now }: LoopOptions) {
+  constructor({ seed, now, pauseFactor = 1 }: LoopOptions) {
+    this.#pauseFactor = pauseFactor
     this.#random = new Random(seed)
     this.#now = now
   }
@@ -35,6 +39,9 @@ export class ClientLoops {
     const seedSource = new Random(this.#random.below(2 ** 31))
     const signal = AbortSignal.any([this.#stopController.signal])
     const repeatUntilStopped = async () => {
+      // Spread the first actions of slowed clients, which would otherwise all coincide with the first fault.
+      if (this.#pauseFactor > 1)
+        await sleepUnlessAborted(Math.min(20_000, pauseMs * this.#pauseFactor) * seedSource.next(), signal)
       while (!signal.aborted) {
         // Each iteration gets its own random source. An iteration that fails early draws fewer random
         // numbers, and with a shared source that would change all later iterations.
@@ -44,7 +51,7 @@ export class ClientLoops {
               this.unexpectedResponses.push({ time: this.#now(), client, text: String(error) })
           },
         )
-        await sleepUnlessAborted(2 * pauseMs * seedSource.next(), signal)
+        await sleepUnlessAborted(2 * pauseMs * this.#pauseFactor * seedSource.next(), signal)
       }
     }
     this.#runningLoops.push(repeatUntilStopped())

@@ -15,7 +15,13 @@ import { type CallOutcome, callRest, callRestWithRetries, type KeyCall, SdkClien
 import { chooseValueSize, valueName } from './values.ts'
 
 /** A response that the API's contract does not permit, or a value that no client has written. */
-export type UnexpectedResponse = { readonly time: number; readonly client: string; readonly text: string }
+export type UnexpectedResponse = {
+  readonly time: number
+  readonly client: string
+  readonly text: string
+  /** Whether the response was missing, rather than wrong. */
+  readonly isTimeout?: true
+}
 
 /**
  * After this many calls, the clients switch to a fresh set of keys. Otherwise calls with
@@ -120,7 +126,12 @@ export class Workload {
           const client = `last-${clientIndex + 1}`
           const result = await this.#recordRestCall(client, node, { type: 'get', key })
           if (result === undefined)
-            this.#recordUnexpected(client, `${key} could not be read through ${node} at the end`)
+            this.unexpectedResponses.push({
+              time: this.#options.now(),
+              client,
+              text: `${key} could not be read through ${node} at the end`,
+              isTimeout: true,
+            })
         }
       })
     })

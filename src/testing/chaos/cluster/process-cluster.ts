@@ -49,7 +49,13 @@ export type ProcessClusterOptions = {
 type Executable = { readonly main: string; readonly threads: number | undefined }
 
 /** A process that exited unexpectedly. */
-export type Crash = { readonly node: string; readonly exitDescription: string; readonly output: string }
+export type Crash = {
+  readonly node: string
+  readonly exitDescription: string
+  readonly output: string
+  /** Whether the cluster killed the process, because it was too slow to stop. */
+  readonly isTimeout?: boolean
+}
 
 type NodeCommand = { readonly args: readonly string[]; readonly env: Readonly<Record<string, string>> }
 
@@ -82,6 +88,7 @@ export class ProcessCluster implements AsyncDisposable {
   readonly #executables = new Map<string, Executable>()
   readonly #allowedCrashReasons = new Map<string, RegExp>()
   #nodesCreated = 0
+  #isDisposed = false
 
   private constructor(directory: string, options: ProcessClusterOptions) {
     this.directory = directory
@@ -248,6 +255,8 @@ export class ProcessCluster implements AsyncDisposable {
 
   /** Starts a node with these additional flags. Does nothing if the node is running. */
   start(id: string, ...flags: readonly string[]): void {
+    // A fault of an interrupted run may still try to restart its node.
+    if (this.#isDisposed) throw new Error(`${id} cannot start, because its cluster is disposed`)
     if (this.state(id) !== 'down') return
     const { faults } = this.#options
     const { main } = this.#executableOf(id)
@@ -283,8 +292,8 @@ export class ProcessCluster implements AsyncDisposable {
     this.#processes.set(id, nodeProcess)
   }
 
-  #reportCrash(node: string, { output }: NodeProcess, exitDescription: string): void {
-    this.onCrash({ node, exitDescription, output: output.slice(-crashOutputLength) })
+  #reportCrash(node: string, { output }: NodeProcess, exitDescription: string, isTimeout = false): void {
+    this.onCrash({ node, exitDescription, output: output.slice(-crashOutputLength), isTimeout })
   }
 
   /**
@@ -310,7 +319,7 @@ export class ProcessCluster implements AsyncDisposable {
     if (this.state(id) === 'down') return
     const nodeProcess = this.process(id)
     const killAndReportCrash = () => {
-      this.#reportCrash(id, nodeProcess, `did not stop within ${seconds} s`)
+      this.#reportCrash(id, nodeProcess, `did not stop within ${seconds} s`, true)
       void nodeProcess.end('SIGKILL')
     }
     const killTimer = seconds === undefined ? undefined : setTimeout(killAndReportCrash, seconds * 1000)
@@ -482,6 +491,7 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#isDisposed = true
     await this.kill(...this.#processes.keys())
     await this.#mesh?.[Symbol.asyncDispose]()
     if (!this.keepsFiles) await rm(this.directory, { recursive: true, force: true })

@@ -2,6 +2,7 @@
 // seed gives the same steps.
 
 import { Random } from '../../simulator/random.ts'
+import { profileOf, type Range } from '../profiles.ts'
 import { type Fault, type PlannedFault, shuffled } from './fault.ts'
 import { faultNamed } from './faults.ts'
 
@@ -16,9 +17,6 @@ export type FaultStep = {
   readonly injections: readonly PlannedFault[]
 }
 
-const pauseRangeMs = { min: 400, max: 1500 }
-const faultRangeMs = { min: 1000, max: 6000 }
-
 /** Every run begins with these faults on the leader. Each lasts long enough for an election. */
 const fixedFirstSteps = { faults: ['kill', 'partition'], pauseBeforeMs: 500, faultMs: 3000 }
 
@@ -30,7 +28,9 @@ const fixedFirstSteps = { faults: ['kill', 'partition'], pauseBeforeMs: 500, fau
 export function* generateSchedule(options: {
   readonly seed: number
   readonly faults: readonly string[]
+  readonly heavy?: boolean | undefined
 }): Generator<FaultStep, never> {
+  const { pauseMs, faultMs } = profileOf(options)
   const random = new Random(options.seed)
   const backgroundFaults = options.faults
     .map(faultNamed)
@@ -60,8 +60,8 @@ export function* generateSchedule(options: {
     yield {
       number: stepNumber,
       isFixedFirstStep: false,
-      pauseBeforeMs: randomBetween(pauseRangeMs, random),
-      faultMs: randomBetween(faultRangeMs, random),
+      pauseBeforeMs: randomBetween(pauseMs, random),
+      faultMs: randomBetween(faultMs, random),
       injections,
     }
   }
@@ -71,6 +71,6 @@ function planFault(fault: Fault, random: Random): PlannedFault {
   return { fault: fault.name, seed: random.below(2 ** 31), targetsLeader: random.happens(0.5) }
 }
 
-function randomBetween({ min, max }: { readonly min: number; readonly max: number }, random: Random): number {
+function randomBetween({ min, max }: Range, random: Random): number {
   return min + random.below(max - min)
 }

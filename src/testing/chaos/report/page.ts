@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HistoryEvent } from '../../linearizability/history.ts'
 import { keyValueModel, type Operation, type Result } from '../../linearizability/key-value.ts'
+import { conclusionOf } from '../checks/conclusion.ts'
 import { longestWriteGapMs, type Violation } from '../checks/verdict.ts'
 import { faultNamed } from '../faults/faults.ts'
 import { describeSkipped } from '../faults/selection.ts'
@@ -13,7 +14,14 @@ import { drawChart, roleNames } from './chart.ts'
 import { outputSection } from './command-output.ts'
 import { escapeText, jsonForScript } from './escape.ts'
 import { type CallTimeSeries, quantile, seriesOf } from './series.ts'
-import { commandSummary, countCalls, faultStatsOf, faultsNeverInjected, formatSeconds } from './summary.ts'
+import {
+  commandSummary,
+  countCalls,
+  faultStatsOf,
+  faultsNeverInjected,
+  formatSeconds,
+  reproductionCommandOf,
+} from './summary.ts'
 
 const readAsset = (name: string) => readFileSync(join(import.meta.dirname, '../assets', name), 'utf8')
 
@@ -22,8 +30,9 @@ export function reportPage(outcome: ChaosOutcome): string {
   const { options, violations, command, skippedFaults = [] } = outcome
   const series = seriesOf(outcome.events, outcome.durationMs)
   const { svg, frame } = drawChart(outcome, series)
-  const hasNoViolation = violations.length === 0
-  const title = `Trivet chaos: ${hasNoViolation ? 'no violation' : `${violations.length} violations`}, seed ${options.seed}`
+  const conclusion = conclusionOf(outcome)
+  const hasFailed = conclusion.type === 'violated' || (command?.exitStatus ?? 0) !== 0
+  const title = `Trivet chaos: ${conclusion.headline.toLowerCase()}, seed ${options.seed}`
   return `<!doctype html>
 <html lang="en">
 <head>
@@ -33,10 +42,11 @@ export function reportPage(outcome: ChaosOutcome): string {
 <style>${readAsset('report.css')}</style>
 </head>
 <body>
-<header class="${hasNoViolation && (command?.exitStatus ?? 0) === 0 ? 'well' : 'ill'}">
+<header class="${hasFailed ? 'ill' : conclusion.type === 'passed' ? 'well' : 'unsure'}">
 <h1>${headline(outcome)}</h1>
 ${command === undefined ? '' : `<p>${commandSummary(command, outcome.steps.length)}</p>`}
 <p>${escapeText(describeVerdict(outcome))}</p>
+${conclusion.notes.map((note) => `<p>${escapeText(note)}</p>`).join('')}
 <p class="command"><code>${escapeText(reproductionCommandOf(outcome))}</code> · ${outcome.startedAt.toISOString().replace('T', ' ').slice(0, 19)} UTC</p>
 </header>
 <main>
@@ -60,41 +70,24 @@ ${readAsset('report.js')}</script>
 `
 }
 
-function headline({ violations: { length }, command }: ChaosOutcome): string {
-  const verdictText = length === 0 ? 'No violation' : `${length} violation${length === 1 ? '' : 's'}`
+function headline(outcome: ChaosOutcome): string {
+  const { command } = outcome
+  const { type, headline: verdictText } = conclusionOf(outcome)
   if (command === undefined) return verdictText
-  return `Command ${command.exitStatus === 0 ? 'passed' : 'failed'} · ${verdictText} in Trivet`
+  return `Command ${command.exitStatus === 0 ? 'passed' : 'failed'} · ${verdictText}${type === 'passed' || type === 'violated' ? ' in Trivet' : ''}`
 }
 
-function describeVerdict({ violations, nodes, steps, durationMs, replicas }: ChaosOutcome): string {
-  const runDescription = `${nodes.length} nodes, ${Math.round(durationMs / 1000)} s, ${steps.length} faults one after the other`
-  if (violations.length > 0)
+function describeVerdict(outcome: ChaosOutcome): string {
+  const { options, steps, durationMs, replicas } = outcome
+  const { type } = conclusionOf(outcome)
+  const runDescription = `${options.nodes} nodes, ${Math.round(durationMs / 1000)} s, ${steps.length} faults one after the other`
+  if (type === 'overloaded' || type === 'undecided') return `${runDescription}.`
+  if (type === 'violated')
     return `${runDescription}. The responses to clients or the data of the nodes violate Trivet's guarantees; see below.`
   return (
     `${runDescription}. Every call is explained by one order, no acknowledged write is lost or was made twice, all nodes hold the same ` +
     `${replicas[0]?.keys.size ?? 0} keys, and all served again after every fault.`
   )
-}
-
-function reproductionCommandOf({ options, faults }: ChaosOutcome): string {
-  const { seconds, seed, nodes, rate, clients, threads, command } = options
-  const faultsFlagValue = options.faults === 'all' ? 'all' : faults.join(',') || 'none'
-  const flags = Object.entries({
-    seconds,
-    nodes,
-    seed,
-    rate,
-    clients,
-    threads,
-    faults: faultsFlagValue,
-  }).flatMap(([flag, value]) => (value === undefined ? [] : [`--${flag} ${value}`]))
-  const quoteForShell = (word: string) =>
-    /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
-  return [
-    'trivet chaos',
-    ...flags,
-    ...(command === undefined ? [] : ['--', ...command.map(quoteForShell)]),
-  ].join(' ')
 }
 
 function summaryTiles(outcome: ChaosOutcome, series: CallTimeSeries): string {
@@ -174,7 +167,7 @@ function stepSection(outcome: ChaosOutcome): string {
     const faultDescription = injections
       .map(({ fault, description }) => `<b>${escapeText(fault)}</b> ${escapeText(description)}`)
       .join('<br>')
-    const recoveryText = recoveredAtMs === undefined ? 'never' : formatSeconds(recoveredAtMs - healedAtMs)
+    const recoveryText = recoveredAtMs === undefined ? 'not seen' : formatSeconds(recoveredAtMs - healedAtMs)
     return `<tr${failure === undefined ? '' : ' class="ill"'}><td>${number}</td><td>${formatSeconds(startedAtMs)}</td><td class="wide">${faultDescription}${failure === undefined ? '' : `<br><em>${escapeText(failure)}</em>`}</td><td>${formatSeconds(healedAtMs - startedAtMs)}</td><td>${recoveryText}</td><td>${formatSeconds(longestWriteGapMs(step, outcome.events))}</td></tr>`
   })
   return `<section><details${outcome.steps.length > 12 ? '' : ' open'}><summary><h2>All faults in order</h2></summary>
@@ -191,7 +184,7 @@ function violationSection({ violations, events, keptDirectory }: ChaosOutcome): 
     keptDirectory === undefined
       ? ''
       : `<p>Data and logs of the nodes: <code>${escapeText(keptDirectory)}</code></p>`
-  return `<section class="violations"><h2>Violations</h2>${htmlParts.join('\n')}${dataLocationNote}</section>`
+  return `<section class="violations"><h2>Checks that did not pass</h2>${htmlParts.join('\n')}${dataLocationNote}</section>`
 }
 
 type CallRecord = {

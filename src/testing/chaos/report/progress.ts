@@ -13,6 +13,7 @@ export class Progress implements RunListener {
   readonly #isTerminal: boolean
   #view: LiveRunView | undefined
   #timer: NodeJS.Timeout | undefined
+  #hasEnded = false
 
   constructor(options: RunOptions, output: NodeJS.WriteStream) {
     const { nodes, seconds, seed, command } = options
@@ -23,23 +24,28 @@ export class Progress implements RunListener {
   }
 
   log(line: string): void {
+    if (this.#hasEnded) return
     this.#clearStatusLine()
     const timePrefix =
       this.#view === undefined ? '' : `${(this.#view.now() / 1000).toFixed(1).padStart(6)} s  `
     this.#output.write(`${this.#options.command === undefined ? '' : 'chaos: '}${timePrefix}${line}\n`)
   }
 
+  onPhase(description: string): void {
+    this.log(description)
+    const start = performance.now()
+    this.#showRegularly(() => `[${Math.round((performance.now() - start) / 1000)} s so far] ${description}`)
+  }
+
   onClientsStarted(view: LiveRunView): void {
     this.#view = view
+    clearInterval(this.#timer)
     // Show no status line if the user's command runs, because the line would overwrite that command's output.
-    if (this.#options.command !== undefined) return
-    this.#timer = setInterval(
-      () => this.#showStatusLine(view),
-      this.#isTerminal ? updateIntervalMs.terminal : updateIntervalMs.elsewhere,
-    )
+    if (this.#options.command === undefined) this.#showRegularly(() => statusLine(view))
   }
 
   end(): void {
+    this.#hasEnded = true
     clearInterval(this.#timer)
     this.#clearStatusLine()
   }
@@ -48,19 +54,28 @@ export class Progress implements RunListener {
     if (this.#isTerminal) this.#output.write('\r\u001b[2K')
   }
 
-  #showStatusLine(view: LiveRunView): void {
-    const line = statusLine(view, this.#options.seconds)
+  #showRegularly(currentLine: () => string): void {
+    clearInterval(this.#timer)
+    if (this.#hasEnded) return
+    this.#timer = setInterval(
+      () => this.#showStatusLine(currentLine()),
+      this.#isTerminal ? updateIntervalMs.terminal : updateIntervalMs.elsewhere,
+    )
+  }
+
+  #showStatusLine(line: string): void {
     this.#clearStatusLine()
     this.#output.write(this.#isTerminal ? line.slice(0, (this.#output.columns ?? 80) - 1) : `${line}\n`)
   }
 }
 
 /**
- * Formats the status line, for example: `[ 45/300 s] 148/s, slowest 14 ms · n3 leads term 7 · 5/5 up · 12
+ * Formats the status line, for example: `[45 s left] 148/s, slowest 14 ms · n3 leads term 7 · 5/5 up · 12
  * steps · partition: n1 | n2 n3`
  */
-function statusLine(view: LiveRunView, seconds: number): string {
+function statusLine(view: LiveRunView): string {
   const now = view.now()
+  const secondsLeft = Math.ceil((view.plannedEndMs - now) / 1000)
   const { successCount, slowestMs } = recentCallStats(view, now)
   const roles = [...view.roles.values()]
   const leaders = roles
@@ -69,7 +84,7 @@ function statusLine(view: LiveRunView, seconds: number): string {
   const leader = leaders[0] === undefined ? 'no leader' : `${leaders[0].node} leads term ${leaders[0].term}`
   const upCount = roles.filter(({ role }) => !/^(down|paused|silent)$/.test(role)).length
   const statusParts = [
-    `[${String(Math.round(now / 1000)).padStart(4)}/${seconds} s] ${Math.round(successCount / (rateWindowMs / 1000))}/s, slowest ${Math.round(slowestMs)} ms`,
+    `[${secondsLeft > 0 ? `${secondsLeft} s left` : 'finishing'}] ${Math.round(successCount / (rateWindowMs / 1000))}/s, slowest ${Math.round(slowestMs)} ms`,
     leader,
     `${upCount}/${roles.length} up`,
     `${view.steps.length} steps`,

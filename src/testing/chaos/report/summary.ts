@@ -1,6 +1,7 @@
 // Summarizes the result of a chaos run as text for a terminal.
 
 import type { HistoryEvent } from '../../linearizability/history.ts'
+import { conclusionOf } from '../checks/conclusion.ts'
 import { formatMiB, isWriteResult, longestWriteGapMs } from '../checks/verdict.ts'
 import { hasProcfs } from '../cluster/local-nodes.ts'
 import { describeSkipped } from '../faults/selection.ts'
@@ -94,6 +95,31 @@ export function commandSummary({ exitStatus, endedAtMs }: CommandRecord, faults:
   return `The command exited with status ${exitStatus} after ${formatSeconds(endedAtMs)}${faultCountText}.`
 }
 
+/** The command that repeats the run. It leaves no setting to a default. */
+export function reproductionCommandOf({ options, faults, skippedFaults = [] }: ChaosOutcome): string {
+  const { seconds, seed, nodes, rate, clients, threads, command } = options
+  // Another machine may be able to inject the skipped faults, and `all` would then give another schedule.
+  const faultsFlagValue =
+    options.faults === 'all' && skippedFaults.length === 0 ? 'all' : faults.join(',') || 'none'
+  const flags = Object.entries({
+    seconds,
+    nodes,
+    seed,
+    rate,
+    clients,
+    threads,
+    faults: faultsFlagValue,
+  }).map(([flag, value]) => `--${flag} ${value}`)
+  const quoteForShell = (word: string) =>
+    /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+  return [
+    'trivet chaos',
+    ...(options.heavy === true ? ['--heavy'] : []),
+    ...flags,
+    ...(command === undefined ? [] : ['--', ...command.map(quoteForShell)]),
+  ].join(' ')
+}
+
 export function summaryOf(outcome: ChaosOutcome): string {
   const {
     options,
@@ -108,6 +134,7 @@ export function summaryOf(outcome: ChaosOutcome): string {
   } = outcome
   const { calls, ok, failed, unknown, writes, increments } = countCalls(outcome.events)
   const { command, skippedFaults = [] } = outcome
+  const conclusion = conclusionOf(outcome)
   const rows = faultStatsOf(outcome)
   const neverInjectedNames = faultsNeverInjected(outcome)
   const nameWidth = Math.max(5, ...rows.map(({ fault }) => fault.length))
@@ -121,9 +148,9 @@ export function summaryOf(outcome: ChaosOutcome): string {
       : [
           `${listingsAndWatches.listings.length} pages, listings and snapshots; ${listingsAndWatches.watches.length} watches with ${changeCount} changes; ${abandonedRequestCount} requests abandoned`,
         ]),
-    `${steps.length} steps on ${outcome.nodes.length} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed}; ${keyCount} keys at the end; ${repairs.length} repairs`,
+    `${steps.length} steps on ${options.nodes} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed};${replicas.length === 0 ? '' : ` ${keyCount} keys at the end;`} ${repairs.length} repairs`,
     ...repairs.map(({ node, time, why }) => `  ${node} after ${formatSeconds(time)}: ${why}`),
-    `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}`,
+    `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}; the clients waited for a processor ${Math.round(100 * outcome.cpuWaitShare)} % of the time`,
     '',
     `${'fault'.padEnd(nameWidth)}  times  recovery (median, longest)  without a write (median, longest)`,
     ...rows.map(
@@ -136,10 +163,14 @@ export function summaryOf(outcome: ChaosOutcome): string {
     violations.length === 0
       ? 'No violation: linearizable, no write lost or made twice, all counters right, all replicas equal, recovered after every fault,\n' +
         `${command === undefined ? 'listings and watches right, ' : ''}no repair or exit without a cause${hasProcfs ? ', memory within 1 GiB, nothing leaked' : ''}.`
-      : `VIOLATIONS: ${violations.length}`,
+      : conclusion.type === 'violated'
+        ? `VIOLATIONS: ${violations.length}`
+        : `${conclusion.headline}:`,
     ...violations.map(({ type, text }) => `  ${type}: ${text.replaceAll('\n', '\n    ')}`),
+    ...conclusion.notes,
     ...(keptDirectory === undefined ? [] : [`data and logs of the nodes: ${keptDirectory}`]),
     ...(command === undefined ? [] : [commandSummary(command, steps.length)]),
+    `repeat: ${reproductionCommandOf(outcome)}`,
   ]
   return `${lines.join('\n')}\n`
 }

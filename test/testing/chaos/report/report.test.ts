@@ -46,7 +46,8 @@ function outcome(): ChaosOutcome {
   stale.ok({ type: 'found', value: 'v3', version: 3 })
   const { events } = history
   return {
-    options: { nodes: 3, seconds: 10, seed: 4, faults: 'all', rate: 10, clients: 2 },
+    options: { nodes: 3, seconds: 10, seed: 4, faults: 'all', rate: 10, clients: 2, threads: 0 },
+    cpuWaitShare: 0,
     faults: ['kill', 'partition'],
     nodes: ['n1', 'n2', 'n3'],
     startedAt: new Date(0),
@@ -109,10 +110,18 @@ describe('the report', () => {
     expect(page).not.toContain('<td><b></td>')
   })
 
+  it('the printed command names every setting, and leaves out the faults that this machine skipped', () => {
+    const run = outcome()
+    const skippedFaults = [{ faults: ['disk-full'], reason: 'they need Linux' }]
+    expect(reportPage({ ...run, options: { ...run.options, heavy: true }, skippedFaults })).toContain(
+      'trivet chaos --heavy --seconds 10 --nodes 3 --seed 4 --rate 10 --clients 2 --threads 0 --faults kill,partition',
+    )
+  })
+
   it('the report of a successful run says that there was no violation', () => {
     const page = reportPage({ ...outcome(), violations: [], steps: [], keptDirectory: undefined })
     expect(page).toContain('<h1>No violation</h1>')
-    expect(page).not.toContain('<h2>Violations</h2>')
+    expect(page).not.toContain('<h2>Checks that did not pass</h2>')
   })
 
   it("the chaos report's chart counts each client call at its end time, and omits the verification reads after the run", () => {
