@@ -9,6 +9,10 @@ export type Profile = {
   readonly flags: Readonly<Record<'nodes' | 'threads' | 'rate' | 'clients', number>>
   /** Multiplies the pauses of the clients that list, watch and hang up, whose calls move megabytes. */
   readonly pauseFactor: number
+  /** Scales the 10 MiB of large keys, which every listing moves and every restarted node checks. */
+  readonly largeKeyScale: number
+  /** How often each node is asked for its role. */
+  readonly rolePollMs: number
   /** The time between two faults. */
   readonly pauseMs: Range
   readonly faultMs: Range
@@ -24,7 +28,9 @@ export type Profile = {
 /** Fits two cores, with room for a node that starts. */
 const light: Profile = {
   flags: { nodes: 3, threads: 0, rate: 60, clients: 8 },
-  pauseFactor: 10,
+  pauseFactor: 20,
+  largeKeyScale: 0.1,
+  rolePollMs: 500,
   pauseMs: { min: 200, max: 600 },
   faultMs: { min: 1000, max: 2500 },
   faultFreeShare: 0.05,
@@ -34,6 +40,8 @@ const light: Profile = {
 const heavy: Profile = {
   flags: { nodes: 5, threads: defaultThreads, rate: 150, clients: 16 },
   pauseFactor: 1,
+  largeKeyScale: 1,
+  rolePollMs: 250,
   pauseMs: { min: 400, max: 1500 },
   faultMs: { min: 1000, max: 6000 },
   faultFreeShare: 0.2,

@@ -4,13 +4,13 @@
 import { once } from 'node:events'
 import { rmSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { History, type HistoryEvent } from '../linearizability/history.ts'
+import { History } from '../linearizability/history.ts'
 import { checkInThread } from './checks/check-thread.ts'
 import { measureCpuWait, overloadNotes } from './checks/conclusion.ts'
 import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
-import { type RoleChange, RoleObserver } from './checks/observer.ts'
-import { fetchAllReplicaContents, type ReplicaContents } from './checks/replicas.ts'
-import type { RunFindings, StepRecord, Violation } from './checks/verdict.ts'
+import { RoleObserver } from './checks/observer.ts'
+import { fetchAllReplicaContents } from './checks/replicas.ts'
+import type { RunFindings, StepRecord } from './checks/verdict.ts'
 import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
@@ -26,78 +26,10 @@ import { startRedisBalancer } from './cluster/redis-balancer.ts'
 import { FaultTargets, type InjectedFault, type PlannedFault } from './faults/fault.ts'
 import { faultNamed } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
-import { describeSkipped, type SkippedFaults, selectFaults } from './faults/selection.ts'
+import { describeSkipped, selectFaults } from './faults/selection.ts'
 import { profileOf } from './profiles.ts'
+import type { ChaosOutcome, RunListener, RunOptions } from './types.ts'
 import { type CommandRecord, runCommand } from './user-command.ts'
-
-export type RunOptions = {
-  readonly nodes: number
-  readonly seconds: number
-  readonly seed: number
-  /** The names of the faults to inject. `all` selects every fault that is possible on this machine. */
-  readonly faults: readonly string[] | 'all'
-  /** The total number of calls per second, over all clients. */
-  readonly rate: number
-  readonly clients: number
-  /** The number of client threads of each node. */
-  readonly threads: number
-  /** Selects the heavy profile of `profiles.ts`. */
-  readonly heavy?: boolean
-  /** The main file of the `trivet` executable that the nodes run. Default: that of the running executable. */
-  readonly main?: string
-  /**
-   * The user's command and its arguments. The run lasts until the command exits, and `seconds` limits only
-   * the faults.
-   */
-  readonly command?: readonly string[]
-  /** Aborting this signal stops the faults and the user's command. The final checks get a few seconds. */
-  readonly signal?: AbortSignal
-}
-
-/** Receives the progress of a run. */
-export type RunListener = {
-  /** Called with one line of text for each event, such as a fault. */
-  readonly log: (line: string) => void
-  /** Called when a phase before or after the faults begins. */
-  readonly onPhase: (description: string) => void
-  /** Called once the clients have started, with a live view of the run. */
-  readonly onClientsStarted: (view: LiveRunView) => void
-}
-
-export type LiveRunView = {
-  /** Milliseconds since the run began. */
-  readonly now: () => number
-  /** When the clients are planned to stop. A slow recovery delays that. */
-  readonly plannedEndMs: number
-  readonly events: readonly HistoryEvent[]
-  readonly roles: ReadonlyMap<string, RoleChange>
-  readonly steps: readonly StepRecord[]
-  /** Describes the fault that is active now, if any. */
-  readonly describeCurrentFault: () => string | undefined
-}
-
-export type ChaosOutcome = Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 'peakMemoryBytes'> & {
-  readonly options: RunOptions
-  readonly faults: readonly string[]
-  readonly skippedFaults?: readonly SkippedFaults[]
-  readonly command?: CommandRecord | undefined
-  readonly nodes: readonly string[]
-  readonly startedAt: Date
-  /** Milliseconds from the start of the run until the last client had its response. */
-  readonly durationMs: number
-  readonly events: readonly HistoryEvent[]
-  readonly steps: readonly StepRecord[]
-  readonly roleChanges: readonly RoleChange[]
-  /** All checks that did not pass. `conclusionOf` says what they mean. */
-  readonly violations: readonly Violation[]
-  /** The share of the run in which the clients waited for a processor. */
-  readonly cpuWaitShare: number
-  readonly replicas: readonly ReplicaContents[]
-  /** The number of requests that clients abandoned on purpose. */
-  readonly abandonedRequestCount: number
-  /** The directory with the nodes' data and logs. Undefined if it was deleted because the run passed. */
-  readonly keptDirectory: string | undefined
-}
 
 /** The run was stopped before its clients had started, so there is nothing to check. */
 export class StoppedAtStartError extends Error {}
@@ -267,8 +199,9 @@ class ChaosRun {
     const now = () => this.#now()
     this.observer = new RoleObserver(cluster, now)
     const { seed, clients, rate } = options
-    this.#workload = new Workload(cluster, this.#history, { seed, clients, rate, now })
-    this.#clientLoops = new ClientLoops({ seed, now, pauseFactor: profileOf(options).pauseFactor })
+    const { largeKeyScale, pauseFactor } = profileOf(options)
+    this.#workload = new Workload(cluster, this.#history, { seed, clients, rate, largeKeyScale, now })
+    this.#clientLoops = new ClientLoops({ seed, now, pauseFactor })
     this.#readers = new ListingAndWatchClients(cluster, () => this.#workload.highestAcknowledgedRevision)
     this.abortingClients = new AbortingClients(cluster)
     this.#memoryAndRepairMonitor = new MemoryAndRepairMonitor(cluster, now)
@@ -330,7 +263,7 @@ class ChaosRun {
   #startClients(plannedEndMs: number): void {
     const cluster = this.#cluster
     const { command } = this.#options
-    this.observer.start()
+    this.observer.start(profileOf(this.#options).rolePollMs)
     this.#workload.start()
     if (command === undefined) {
       startLeaseClients(cluster, this.#clientLoops)

@@ -9,7 +9,8 @@ import { conclusionOf } from './checks/conclusion.ts'
 import { reportPage } from './report/page.ts'
 import { Progress } from './report/progress.ts'
 import { summaryOf } from './report/summary.ts'
-import { type RunOptions, runChaos, StoppedAtStartError } from './run.ts'
+import { runChaos, StoppedAtStartError } from './run.ts'
+import type { RunOptions } from './types.ts'
 import { statusOfSignal } from './user-command.ts'
 
 type OutputPaths = { readonly report: string; readonly history: string | undefined }

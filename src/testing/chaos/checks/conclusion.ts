@@ -55,7 +55,6 @@ export function conclusionOf({
       'Nodes missed deadlines, but no check found a wrong result. Repeat the run on a quieter machine.'
     return { type: 'overloaded', headline: 'Machine overloaded', notes: [...notes, advice] }
   }
-  const advice =
-    'A check did not finish, and the others found no violation. Repeat the run; fewer --clients shorten the check.'
+  const advice = 'A check did not finish, and the others found no violation.'
   return { type: 'undecided', headline: 'Undecided', notes: [...notes, advice] }
 }

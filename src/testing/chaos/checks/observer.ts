@@ -25,8 +25,6 @@ export type RoleChange = {
 /** Two nodes that claimed to lead the same term. */
 export type SplitBrain = { readonly time: number; readonly term: number; readonly nodes: readonly string[] }
 
-const pollIntervalMs = 250
-
 export class RoleObserver {
   readonly roleChanges: RoleChange[] = []
   readonly splitBrains: SplitBrain[] = []
@@ -44,8 +42,8 @@ export class RoleObserver {
     this.#now = now
   }
 
-  start(): void {
-    this.#pollLoop = this.#pollUntilStopped()
+  start(pollIntervalMs: number): void {
+    this.#pollLoop = this.#pollUntilStopped(pollIntervalMs)
     this.#pollLoop.catch(() => {})
   }
 
@@ -59,7 +57,7 @@ export class RoleObserver {
     return this.#lastRoles
   }
 
-  async #pollUntilStopped(): Promise<void> {
+  async #pollUntilStopped(pollIntervalMs: number): Promise<void> {
     while (!this.#isStopping) {
       const { ids } = this.#cluster
       await Promise.all([delay(pollIntervalMs), ...ids.map((id) => this.#pollNode(id))])

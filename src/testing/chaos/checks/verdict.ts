@@ -216,7 +216,7 @@ function linearizabilityViolations(
       return [
         {
           type: 'undecided',
-          text: `The linearizability search did not finish for ${verdict.keys.length} keys, such as ${verdict.keys[0]}`,
+          text: `The linearizability search did not finish for ${verdict.keys.length} keys, such as ${verdict.keys[0]}; fewer --clients shorten it`,
         },
       ]
     case 'violation': {

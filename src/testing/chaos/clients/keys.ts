@@ -34,7 +34,7 @@ export function keySetAt(keySetIndex: number): readonly string[] {
 export const largePrefix = 'large/'
 
 /**
- * Keys with about 10 MiB of values in total, so that a listing has several pages. Clients overwrite these
+ * Keys with about 10 MiB of values in a heavy run, so that a listing has several pages. Clients overwrite these
  * keys, but never delete them.
  */
 export const largeKeys = Array.from(
@@ -42,11 +42,13 @@ export const largeKeys = Array.from(
   (_, index) => largePrefix + String(index).padStart(3, '0'),
 )
 
-/** The large keys whose values have the maximum size of 1 MiB. */
+/** The large keys whose values have the maximum size of 1 MiB in a heavy run. */
 export const largestKeys = largeKeys.filter((_, index) => index % 32 === 16)
 
-export function chooseLargeSize(key: string, random: Random): number {
-  return largestKeys.includes(key) ? maxValueBytes : 2048 + random.below(62 * 1024)
+export function chooseLargeSize(key: string, random: Random, scale = 1): number {
+  return Math.floor(
+    largestKeys.includes(key) ? scale * maxValueBytes : 2048 + scale * random.below(62 * 1024),
+  )
 }
 
 /**

@@ -52,6 +52,7 @@ type WorkloadOptions = {
   readonly clients: number
   /** The total number of calls per second, over all clients. */
   readonly rate: number
+  readonly largeKeyScale: number
   /** Milliseconds since the run began. */
   readonly now: () => number
 }
@@ -85,7 +86,11 @@ export class Workload {
     const random = new Random(this.#options.seed)
     const newValue = valueGeneratorOf('first', random)
     const writes = largeKeys
-      .map((key) => ({ key, bytes: chooseLargeSize(key, random), node: random.pick(this.#cluster.ids) }))
+      .map((key) => ({
+        key,
+        bytes: chooseLargeSize(key, random, this.#options.largeKeyScale),
+        node: random.pick(this.#cluster.ids),
+      }))
       .values()
     const writerLoops = Array.from({ length: 8 }, async (_, clientIndex) => {
       for (const { key, bytes, node } of writes) {
@@ -139,7 +144,7 @@ export class Workload {
   }
 
   async #runClient(clientIndex: number): Promise<void> {
-    const { seed, clients, rate } = this.#options
+    const { seed, clients, rate, largeKeyScale } = this.#options
     const random = new Random(seed * 1009 + clientIndex)
     const sdkClient = clientIndex % 2 === 1 ? new SdkClient(this.#cluster) : undefined
     const retriesWrites = clientIndex % 4 === 2
@@ -180,7 +185,7 @@ export class Workload {
         continue
       }
       const operation =
-        chooseLongLivedKeyCall(random, newValue) ??
+        chooseLongLivedKeyCall(random, newValue, largeKeyScale) ??
         chooseKeyCall(random, { key, value: newValue(), seenVersion: seenVersions.get(key) })
       const maxStale = operation.type === 'get' ? stalenessBoundMs : undefined
       const result =
@@ -202,7 +207,7 @@ export class Workload {
   }
 
   async #runRedisClient(clientIndex: number): Promise<void> {
-    const { seed, clients, rate } = this.#options
+    const { seed, clients, rate, largeKeyScale } = this.#options
     const random = new Random(seed * 1009 + clientIndex)
     const redisClient = new RedisClient(this.#cluster, (nodes) => random.pick(nodes))
     const client = `redis-${clientIndex + 1}`
@@ -219,7 +224,8 @@ export class Workload {
         continue
       }
       const operation =
-        chooseLongLivedKeyCall(random, newValue) ?? chooseRedisOperation(random, { keySetIndex, newValue })
+        chooseLongLivedKeyCall(random, newValue, largeKeyScale) ??
+        chooseRedisOperation(random, { keySetIndex, newValue })
       await this.#recordCall({ client, node: 'any', operation }, () => redisClient.execute(operation))
     }
     redisClient.close()
@@ -378,12 +384,16 @@ function chooseRedisOperation(
  * Sometimes picks a call on a key that lasts for the whole run: a counter or a large key. Otherwise returns
  * undefined.
  */
-function chooseLongLivedKeyCall(random: Random, newValue: ValueGenerator): KeyCall | undefined {
+function chooseLongLivedKeyCall(
+  random: Random,
+  newValue: ValueGenerator,
+  largeKeyScale: number,
+): KeyCall | undefined {
   if (random.happens(0.04)) {
     const key = random.pick(largeKeys)
     return random.happens(0.5)
       ? { type: 'get', key }
-      : { type: 'set', key, value: newValue(chooseLargeSize(key, random)) }
+      : { type: 'set', key, value: newValue(chooseLargeSize(key, random, largeKeyScale)) }
   }
   if (!random.happens(0.2)) return undefined
   const key = random.pick(counterKeys)

@@ -3,6 +3,7 @@
 
 import { eventually } from '../../eventually.ts'
 import type { DiskControl } from '../cluster/disk-control.ts'
+import { nodePollIntervalMs } from '../cluster/local-nodes.ts'
 import type { Fault } from './fault.ts'
 
 /** How long the leader may take to transfer its leadership, in seconds after the planned end of the fault. */
@@ -37,7 +38,12 @@ function leaderDiskFault(
         description: `${leader}: ${symptom}`,
         nodes: [leader],
         waitForReaction: () =>
-          eventually(`${leader} to hand over and raise an alarm`, hasReacted, handoverSeconds),
+          eventually(
+            `${leader} to hand over and raise an alarm`,
+            hasReacted,
+            handoverSeconds,
+            nodePollIntervalMs,
+          ),
         heal: () => setFaulty(disk, false),
       }
     },

@@ -4,6 +4,7 @@
 import { rm } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
+import { nodePollIntervalMs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type Fault, type FaultTargets, nothingToHeal, waitUntilServing } from './fault.ts'
 
@@ -104,6 +105,7 @@ async function waitUntilServingAsReplica(cluster: ProcessCluster, id: string): P
     `${id} to serve`,
     async () => ((await cluster.isServing(id)) ? cluster.tryFetchClusterStatus(id) : undefined),
     cluster.membershipChangeTimeoutSeconds,
+    nodePollIntervalMs,
   )
   const ownStatus = status.members.find(({ self }) => self)
   if (ownStatus?.readOnly !== true || ownStatus.voter) throw new Error(`${id} is no longer a read replica`)
@@ -157,6 +159,7 @@ async function changeMembership(
       return undefined
     },
     cluster.membershipChangeTimeoutSeconds,
+    nodePollIntervalMs,
   ).catch((error: unknown) => {
     throw new Error(`${String(error)}; ${lastResponse}`)
   })
@@ -171,5 +174,6 @@ async function waitUntilVoter(cluster: ProcessCluster, id: string): Promise<void
       return ownStatus?.peer === cluster.node(id).peer && ownStatus.voter ? true : undefined
     },
     cluster.membershipChangeTimeoutSeconds,
+    nodePollIntervalMs,
   )
 }

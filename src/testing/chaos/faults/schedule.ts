@@ -20,6 +20,19 @@ export type FaultStep = {
 /** Every run begins with these faults on the leader. Each lasts long enough for an election. */
 const fixedFirstSteps = { faults: ['kill', 'partition'], pauseBeforeMs: 500, faultMs: 3000 }
 
+/** These faults are over within seconds, because no node has to start or to repair its data. */
+const quickFaults = new Set([
+  'pause',
+  'transfer',
+  'clock',
+  'one-way',
+  'bridge',
+  'latency',
+  'jitter',
+  'trickle',
+  'disk-slow',
+])
+
 /**
  * Generates an endless schedule of steps. Each step has one main fault, and every fault is the main fault
  * once before any repeats. Some steps add a mild second fault. A fault that destroys data never gets a second
@@ -47,6 +60,7 @@ export function* generateSchedule(options: {
     }
   }
   let remainingFaults = random.shuffled(options.faults.filter((name) => !fixedFirstFaults.includes(name)))
+  if (options.heavy !== true) remainingFaults = spreadSlowFaults(remainingFaults).reverse()
   for (let stepNumber = fixedFirstFaults.length + 1; ; stepNumber++) {
     if (remainingFaults.length === 0) remainingFaults = shuffled(options.faults, random)
     const fault = faultNamed(remainingFaults.pop() ?? random.pick(options.faults))
@@ -65,6 +79,13 @@ export function* generateSchedule(options: {
       injections,
     }
   }
+}
+
+/** Puts two quick faults before each slow fault, so that a few slow faults cannot fill a short run. */
+function spreadSlowFaults(names: readonly string[]): string[] {
+  const quick = names.filter((name) => quickFaults.has(name))
+  const slow = names.filter((name) => !quickFaults.has(name))
+  return [...slow.flatMap((name) => [...quick.splice(0, 2), name]), ...quick]
 }
 
 function planFault(fault: Fault, random: Random): PlannedFault {

@@ -2,7 +2,7 @@
 
 import type { ObservedRole, RoleChange } from '../checks/observer.ts'
 import type { StepRecord } from '../checks/verdict.ts'
-import type { ChaosOutcome } from '../run.ts'
+import type { ChaosOutcome } from '../types.ts'
 import type { CommandRecord } from '../user-command.ts'
 import { escapeText } from './escape.ts'
 import type { CallTimeSeries } from './series.ts'

@@ -1,6 +1,6 @@
 // The report section that shows the output of the user's command, interleaved with the faults by time.
 
-import type { ChaosOutcome } from '../run.ts'
+import type { ChaosOutcome } from '../types.ts'
 import { escapeText } from './escape.ts'
 import { formatSeconds } from './summary.ts'
 

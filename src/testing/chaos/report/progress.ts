@@ -1,7 +1,7 @@
 // Shows the progress of a chaos run. On a terminal it updates one status line; otherwise it prints a line
 // every few seconds.
 
-import type { LiveRunView, RunListener, RunOptions } from '../run.ts'
+import type { LiveRunView, RunListener, RunOptions } from '../types.ts'
 
 const updateIntervalMs = { terminal: 250, elsewhere: 5000 }
 /** The rate of calls is averaged over this many milliseconds. */

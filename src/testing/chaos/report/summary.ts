@@ -5,7 +5,7 @@ import { conclusionOf } from '../checks/conclusion.ts'
 import { formatMiB, isWriteResult, longestWriteGapMs } from '../checks/verdict.ts'
 import { hasProcfs } from '../cluster/local-nodes.ts'
 import { describeSkipped } from '../faults/selection.ts'
-import type { ChaosOutcome } from '../run.ts'
+import type { ChaosOutcome } from '../types.ts'
 import type { CommandRecord } from '../user-command.ts'
 
 export type CallCounts = {

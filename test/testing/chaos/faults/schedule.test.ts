@@ -43,6 +43,13 @@ describe('the fault schedule of a chaos run', () => {
     }
   })
 
+  it('puts faults that start no node early, so that a short run has many faults', () => {
+    for (let seed = 0; seed < 20; seed++) {
+      const firstTwo = steps(seed, 2, ['restart', 'wipe', 'pause', 'transfer'])
+      expect(firstTwo.map(({ injections }) => injections[0]?.fault).toSorted()).toEqual(['pause', 'transfer'])
+    }
+  })
+
   it('uses only the requested kind of fault', () => {
     const all = steps(5, 50, ['kill'])
     expect(all.every(({ injections }) => injections.length === 1 && injections[0]?.fault === 'kill')).toBe(

@@ -6,7 +6,7 @@ import { findViolations, noFindings, type StepRecord } from '../../../../src/tes
 import { drawChart, roundUpToAxisValue } from '../../../../src/testing/chaos/report/chart.ts'
 import { reportPage } from '../../../../src/testing/chaos/report/page.ts'
 import { seriesOf } from '../../../../src/testing/chaos/report/series.ts'
-import type { ChaosOutcome } from '../../../../src/testing/chaos/run.ts'
+import type { ChaosOutcome } from '../../../../src/testing/chaos/types.ts'
 import { OutputLog } from '../../../../src/testing/chaos/user-command.ts'
 import { History } from '../../../../src/testing/linearizability/history.ts'
 
