@@ -61,6 +61,7 @@ export class PageHandler {
     const { gate } = this.#deps
     const { message, url: target } = response
     response.beginSpan()
+    response.isTimed = true
     try {
       const traceparent = response.span?.traceparent
       const request = {

@@ -1,4 +1,4 @@
-// Shows the shell commands that are equivalent to a page, for users who want to learn them or write a script.
+// Shows examples of the shell commands for a page, for users who want to learn them or write a script.
 
 import { curlLine } from './command-lines.ts'
 import { CopyButton } from './copy-button.tsx'
@@ -11,7 +11,7 @@ export function curl(path: string, ...options: readonly string[]): string {
 export function Commands({ lines }: { readonly lines: readonly string[] }) {
   return (
     <details class="commands">
-      <summary>Equivalent commands</summary>
+      <summary>Example commands</summary>
       {lines.map((line) => (
         <CopyableText key={line} text={line} />
       ))}

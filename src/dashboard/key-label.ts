@@ -28,3 +28,16 @@ export function grantLabel({
 }): string {
   return prefix === '' ? store : `${store}: ${keyLabel(prefix)}`
 }
+
+/** Like `keyLabel`, but leaves out the middle of a key that would fill more than a few lines. */
+export function boundedKeyLabel(key: string): string {
+  const characters = [...keyLabel(key)]
+  return (
+    characters.length > 160 ? [...characters.slice(0, 80), '…', ...characters.slice(-79)] : characters
+  ).join('')
+}
+
+/** Returns a token's name without the hash that ends the name of a logged-in user's token. */
+export function plainTokenName(name: string): string {
+  return name.replace(/^(.+:.*)~[\w-]{22}$/, '$1')
+}

@@ -43,7 +43,14 @@ export async function logIn(token: string): Promise<Session> {
     return client.me()
   })
   setClock(me)
-  return { client, token, me, clusterPoller: new ClusterPoller(client) }
+  return {
+    client,
+    token,
+    me,
+    clusterPoller: new ClusterPoller(client, {
+      maySeeLoad: ['admin', 'monitor'].includes(me.principal.type),
+    }),
+  }
 }
 
 /**

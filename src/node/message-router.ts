@@ -5,8 +5,9 @@ import { resolve } from 'node:path'
 import type { UpgradeDescription } from '../protocol/upgrade.ts'
 import type { UsageByToken } from '../protocol/usage.ts'
 import { identifiedByLogId } from '../raft/log-identity.ts'
-import type { MemberId } from '../raft/types.ts'
+import type { Member, MemberId } from '../raft/types.ts'
 import { version } from '../runtime/version.ts'
+import { supports } from '../store/model/features.ts'
 import { isName } from '../store/model/names.ts'
 import { ClockMonitor } from './health/clock-monitor.ts'
 import type { DiskMonitor } from './health/disk-monitor.ts'
@@ -228,12 +229,13 @@ export class MessageRouter {
   }
 
   /** Asks a member for its usage by token. Resolves with undefined if the member does not respond in time. */
-  async askUsage(peer: MemberId): Promise<UsageByToken | undefined> {
+  async askUsage({ peer, commandVersion }: Member): Promise<UsageByToken | undefined> {
     const { transport, members, logger } = this.#deps
     if (!transport.isConnected(peer)) return undefined
     try {
       const signal = this.#deps.clock.timeout(usageTimeoutMs)
-      const response = await transport.request(peer, { type: 'usage' }, { signal })
+      const fields = supports(commandVersion, 'requestCounts') ? { withRequests: true } : {}
+      const response = await transport.request(peer, { type: 'usage', ...fields }, { signal })
       return response.type === 'usage' ? response : undefined
     } catch (error) {
       logger.debug({ err: error, peer: members.name(peer) }, 'a member did not report its usage')
@@ -310,9 +312,15 @@ export class MessageRouter {
       case 'changeMembers':
       case 'drain':
         return this.#deps.members.respond(request)
-      case 'usage':
+      case 'usage': {
         if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may ask for the usage' }
-        return { type: 'usage', ...this.#deps.usage() }
+        const usage = this.#deps.usage()
+        // A member of an earlier version would end the stream at a field that it does not know.
+        return {
+          type: 'usage',
+          ...(request.withRequests ? usage : { tokens: usage.tokens, other: usage.other }),
+        }
+      }
       case 'readAhead':
         if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may announce a delete' }
         await this.#deps.getActiveNode()?.replica.machine?.costs.readAhead(request.ranges)

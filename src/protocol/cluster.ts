@@ -64,6 +64,22 @@ const Member = Type.Object(
 
 export type MemberDescription = Type.Static<typeof Member>
 
+const NearLimit = Type.Object(
+  {
+    /** Whose limit it is: `store`, `app`, `team`, `token` or `cluster`. */
+    scope: Type.String(),
+    /** A team has the name of its first token. Empty for the cluster. */
+    name: Type.String(),
+    /** What is limited, such as `keys`, `bytes` or `leases`. */
+    resource: Type.String(),
+    used: Count,
+    limit: Count,
+  },
+  { title: 'NearLimit', description: 'A quota or limit of which more than 90% is used' },
+)
+
+export type NearLimit = Type.Static<typeof NearLimit>
+
 export const ClusterDescription = Type.Object(
   {
     cluster: Type.String(),
@@ -78,6 +94,8 @@ export const ClusterDescription = Type.Object(
      * releases.
      */
     findings: Type.Optional(Type.Array(Finding)),
+    /** The ten fullest quotas and limits above 90% that the token may know. Absent if there is none. */
+    nearLimits: Type.Optional(Type.Array(NearLimit)),
     /** Absent from nodes up to 0.4.0. */
     upgrade: Type.Optional(UpgradeDescription),
   },

@@ -44,3 +44,8 @@ export function exceededQuota(
     ? 'maxBytes'
     : undefined
 }
+
+/** Whether more than 90% of a quota or limit is used. The alert `TrivetQuotaNearlyFull` has the same threshold. */
+export function isNearLimit(used: number, limit = Number.POSITIVE_INFINITY): boolean {
+  return used > 0.9 * limit
+}

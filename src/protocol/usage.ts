@@ -1,6 +1,7 @@
 // The load that tokens cause, as clients see it.
 
 import * as Type from './json-schema.ts'
+import { RequestCounts } from './request-counts.ts'
 
 export const usageFields = ['reads', 'writes', 'readBytes', 'writtenBytes'] as const
 
@@ -61,10 +62,12 @@ export const ClusterUsage = Type.Object(
     missing: Type.Array(Type.String(), {
       description: 'The members that did not respond, or are not upgraded',
     }),
+    /** The slow requests and errors of the last minute. Nodes up to 0.5.0 do not count them. */
+    lastMinute: Type.Optional(RequestCounts),
   },
   { title: 'ClusterUsage', description: 'The busiest tokens first' },
 )
 
 export type ClusterUsage = Type.Static<typeof ClusterUsage>
 
-export type UsageByToken = Pick<ClusterUsage, 'tokens' | 'other'>
+export type UsageByToken = Pick<ClusterUsage, 'tokens' | 'other' | 'lastMinute'>

@@ -7,6 +7,7 @@ import type { Duplex } from 'node:stream'
 import { createServer as createTlsServer, Server as TlsServer } from 'node:tls'
 import { type Logger, listenFailure, readTls, type TlsFiles } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
+import { SlowRequestLog } from '../service/slow-requests.ts'
 import { migrationNotice } from './info/cluster.ts'
 import { KeyChangeFeeds } from './notifications/feed.ts'
 import { createInterpreter } from './scripts/interpreter.ts'
@@ -59,6 +60,7 @@ export class RedisServer {
       scripts,
       requestCombiner: new RequestCombiner(service, scripts),
       logger,
+      slowRequests: new SlowRequestLog(logger),
       metrics: options.metrics,
       keyChangeFeeds: new KeyChangeFeeds(service, logger),
       threadState: new ThreadState(this.#workers, options.queryThreads),

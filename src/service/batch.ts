@@ -48,6 +48,12 @@ type BatchReply = {
   readonly timing: WriteTiming | undefined
   /** True if the batch had writes, and all of them were retries. */
   readonly replayed: boolean
+  /** For the log of slow requests: the first store, the size, and the wait for the read barrier. */
+  readonly contents: {
+    readonly store: string | undefined
+    readonly operationCount: number
+    readonly barrierMs: number
+  }
 }
 
 type BatchRead = {
@@ -83,6 +89,7 @@ class BatchExecution {
    */
   #lastMergedTiming: WriteTiming | undefined
   #hasNonRetryWrite = false
+  #barrierMs = 0
   /**
    * The total size of the values in the results so far, in bytes. The next field, `#encodedBytes`, is the
    * size of the same values after they are encoded for the response.
@@ -118,7 +125,14 @@ class BatchExecution {
       ])
     }
     const timing = this.#longestTiming
-    return { results: this.#results, timing, replayed: timing !== undefined && !this.#hasNonRetryWrite }
+    const store = items.find(({ target }) => target !== undefined)?.target?.store
+    const contents = { store, operationCount: items.length, barrierMs: this.#barrierMs }
+    return {
+      results: this.#results,
+      timing,
+      contents,
+      replayed: timing !== undefined && !this.#hasNonRetryWrite,
+    }
   }
 
   /**
@@ -149,7 +163,10 @@ class BatchExecution {
         this.#authorizeReads(localReadPermit, items, (item) => deferredItems.push(item)),
       )
     if (deferredItems.length === 0) return
+    const { clock } = this.#service
+    const startedAt = clock.monotonic()
     const permit = await this.#authorizeAfterBarrier().catch(requireTrivetError)
+    this.#barrierMs += clock.monotonic() - startedAt
     const refuse = ({ position }: BatchItem, refusal: TrivetError) => this.#recordError(position, refusal)
     if (permit instanceof TrivetError) for (const item of deferredItems) refuse(item, permit)
     else await this.#executeReads(this.#authorizeReads(permit, deferredItems, refuse))

@@ -110,7 +110,7 @@ export function createService(options: ServiceOptions): Service {
     leases: new Leases(context),
     admin,
     audit,
-    status: new Status(node),
+    status: new Status(node, clock),
     undo: {
       revert: revertPage.bind(undefined, undoContext),
       restore: restoreKeys.bind(undefined, undoContext),

@@ -1,9 +1,17 @@
 // Reports what this node knows about itself and the cluster. It works with or without a leader.
 
 import type { ClusterStatus, NodeApi, NodeMetrics, NodeReports } from '../node/node-api.ts'
+import type { NearLimit } from '../protocol/cluster.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
+import type { Clock } from '../runtime/clock.ts'
+import { mayReadWholeStore } from '../store/model/grants.ts'
 import type { AppStatus, StoreStatus } from '../store/model/stores.ts'
+import type { Token } from '../store/model/tokens.ts'
 import { requireTrivetError } from './refusals.ts'
+
+/** The list of full limits is reused for this long, because every new client asks for the cluster. */
+const nearLimitsMaxAgeMs = 1000
+const maxShownLimits = 10
 
 export type NodeStats = {
   readonly id: string
@@ -24,8 +32,11 @@ export class Status {
   readonly id: string
   readonly version: string
   readonly #node: NodeApi
+  readonly #clock: Clock
+  #nearLimits: { readonly askedAt: number; readonly list: Promise<readonly NearLimit[]> } | undefined
 
-  constructor(node: NodeApi) {
+  constructor(node: NodeApi, clock: Clock) {
+    this.#clock = clock
     this.id = node.id
     this.version = node.version
     this.#node = node
@@ -65,6 +76,18 @@ export class Status {
 
   cluster(): Promise<ClusterStatus> {
     return this.#node.report('cluster')
+  }
+
+  /** Returns the fullest limits. Other tokens than admins and monitors see only stores that they may read whole. */
+  async nearLimits({ principal }: Token): Promise<readonly NearLimit[]> {
+    const now = this.#clock.monotonic()
+    if (this.#nearLimits === undefined || now - this.#nearLimits.askedAt > nearLimitsMaxAgeMs)
+      this.#nearLimits = { askedAt: now, list: this.#node.report('nearLimits') }
+    const mayKnow = ({ scope, name }: NearLimit) =>
+      principal.type === 'component'
+        ? scope === 'store' && mayReadWholeStore(principal, name)
+        : principal.type === 'admin' || principal.type === 'monitor'
+    return (await this.#nearLimits.list).filter(mayKnow).slice(0, maxShownLimits)
   }
 
   /**

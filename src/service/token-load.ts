@@ -1,6 +1,8 @@
 // Counts the keys and bytes that each token reads and writes on this thread, and reports them to the node.
+// The thread's errors and slow requests travel in the same report.
 
 import type { NodeApi } from '../node/node-api.ts'
+import { RequestTally } from '../protocol/request-counts.ts'
 import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
 import type { Command } from '../store/model/commands.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
@@ -25,6 +27,7 @@ export class TokenLoad {
   readonly #node: Pick<NodeApi, 'usage'>
   readonly #countsByToken = new Map<string, UsageCounts>()
   readonly #startTimer: StartTimer
+  #requests = new RequestTally()
   #isReportScheduled = false
 
   constructor(
@@ -33,6 +36,12 @@ export class TokenLoad {
   ) {
     this.#startTimer = startTimer
     this.#node = node
+  }
+
+  /** Returns the tally that the next report takes. Callers must count at once, and not keep it. */
+  requestsToReport(): RequestTally {
+    this.#scheduleReport()
+    return this.#requests
   }
 
   countReads(permit: Permit, keyCount: number, valueBytes: number): void {
@@ -92,20 +101,24 @@ export class TokenLoad {
     let counts = this.#countsByToken.get(name)
     if (counts !== undefined) return counts
     if (this.#countsByToken.size >= usageLimits.tokens) this.#reportCounts()
-    if (!this.#isReportScheduled) {
-      this.#isReportScheduled = true
-      this.#startTimer(reportDelayMs, () => {
-        this.#isReportScheduled = false
-        this.#reportCounts()
-      })
-    }
+    this.#scheduleReport()
     counts = noUsage()
     this.#countsByToken.set(name, counts)
     return counts
   }
 
+  #scheduleReport(): void {
+    if (this.#isReportScheduled) return
+    this.#isReportScheduled = true
+    this.#startTimer(reportDelayMs, () => {
+      this.#isReportScheduled = false
+      this.#reportCounts()
+    })
+  }
+
   #reportCounts(): void {
-    this.#node.usage.add([...this.#countsByToken])
+    this.#node.usage.add([...this.#countsByToken], this.#requests.counts)
+    this.#requests = new RequestTally()
     this.#countsByToken.clear()
   }
 }

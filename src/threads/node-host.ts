@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import type { MessagePort } from 'node:worker_threads'
 import { maxUnreservedBytes } from '../budget/budget.ts'
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
-import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
+import type { UsageApi } from '../node/monitoring/usage-meter.ts'
 import type {
   EncodedWriteSet,
   LocalNode,
@@ -386,7 +386,7 @@ export class NodeHost {
       realTime: () => node.realTime(),
       recordAudit: (report: TokenReport) => node.audit.record(report),
       readAudit: (query: ResolvedAuditQuery) => node.audit.read(query),
-      addUsage: (delta: UsageDelta) => node.usage.add(delta),
+      addUsage: (report: Parameters<UsageApi['add']>) => node.usage.add(...report),
       gatherUsage: (limit: number) => node.usage.gather(limit),
       report: (name: keyof NodeReports) => reportOf(node, name),
       reportList: (name: 'tokens' | 'stores' | 'apps', id: number) =>

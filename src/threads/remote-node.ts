@@ -203,7 +203,7 @@ export class RemoteNode implements NodeApi {
     read: (query) => this.#nodeThread.call('readAudit', query),
   }
   readonly usage: NodeApi['usage'] = {
-    add: (delta) => void this.#nodeThread.call('addUsage', delta),
+    add: (...report) => void this.#nodeThread.call('addUsage', report),
     gather: (limit) => this.#nodeThread.call('gatherUsage', limit),
   }
   readonly checkLogin: NodeApi['checkLogin'] = (check) => this.#nodeThread.call('checkLogin', check)

@@ -25,6 +25,7 @@ import { type LocalNode, type NodeReports, reportOf } from '../../src/node/node-
 import { NodeState } from '../../src/node/node-state.ts'
 import { restoreBackup } from '../../src/node/restore/restore-backup.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
+import type { NearLimit } from '../../src/protocol/cluster.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
 import { raceWithAbort } from '../../src/runtime/abort.ts'
 import { realClock } from '../../src/runtime/clock.ts'
@@ -429,6 +430,10 @@ export class FakeNode implements LocalNode {
 
   async report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]> {
     return reportOf(this, name)
+  }
+
+  nearLimits(): readonly NearLimit[] {
+    return this.#machine.catalog.nearLimits()
   }
 
   metrics(): NodeMetrics {

@@ -144,7 +144,8 @@ export function listeningLogger(level: 'debug' | 'info' = 'info'): Logger & { re
   const lines: Logged[] = []
   const isLevelEnabled = (asked?: string) => asked !== 'debug' || level === 'debug'
   const at = (level: string) => (fields: object, message: string) => {
-    lines.push({ level, fields, message })
+    // Any request can be slow on a busy machine, so these lines would disturb the tests of other lines.
+    if (message !== 'a request was slow') lines.push({ level, fields, message })
   }
   return { lines, debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error'), isLevelEnabled }
 }

@@ -47,7 +47,11 @@ export class BodyReader {
    * `overloaded` if no memory becomes free in time. Rejects with `invalid-request` if the client disconnects
    * before the end of the body.
    */
-  async read(exchange: HttpExchange, owner: ReservationOwner, limit: BodyLimit): Promise<Uint8Array> {
+  async read(
+    exchange: HttpExchange & { onBodyRead?(bytes: number): void },
+    owner: ReservationOwner,
+    limit: BodyLimit,
+  ): Promise<Uint8Array> {
     const { message } = exchange
     const declaredBytes = checkDeclaredLength(message, limit)
     if (declaredBytes === 0) return emptyBody
@@ -55,15 +59,21 @@ export class BodyReader {
     const needsNoReservation =
       (declaredBytes ?? limit.maxBytes) * memoryPerBodyByte <= this.#memoryPool.limits.free
     const reservation = needsNoReservation ? undefined : reservationFor(this.#memoryPool, exchange, owner)
+    let body: Uint8Array = emptyBody
     try {
       if (reservation !== undefined)
         await reservation.resize((declaredBytes ?? 0) * memoryPerBodyByte, memoryWaitOptionsForWrite(owner))
-      if (message instanceof FastRequest) return message.body
-      sendContinueIfExpected(message)
-      return await collectBody(message, { limit, reservation, owner })
+      if (message instanceof FastRequest) body = message.body
+      else {
+        sendContinueIfExpected(message)
+        body = await collectBody(message, { limit, reservation, owner })
+      }
+      return body
     } catch (error) {
       reservation?.close()
       throw error
+    } finally {
+      exchange.onBodyRead?.(body.length)
     }
   }
 }

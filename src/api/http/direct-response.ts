@@ -5,10 +5,12 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Reservation } from '../../budget/reservation.ts'
 import type { WriteTiming } from '../../node/node-api.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
+import { slowRequestMs } from '../../protocol/request-counts.ts'
 import { headers } from '../../protocol/rest.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { Reply } from '../../service/reply.ts'
+import { maxTimedBytes, waitsOf } from '../../service/slow-requests.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
 import { hasUnreadBody, respondAndDrainBody } from './body.ts'
 import { ClientGone } from './connections.ts'
@@ -77,8 +79,17 @@ export class DirectResponse {
   route: string | undefined
   readonly message: AnyRequest
   readonly response: AnyResponse
-  /** Set once the request is authorized. */
-  permit: Permit | undefined = undefined
+  #permit: Permit | undefined = undefined
+  /** The whole milliseconds until the request was authorized, and from then until its body had arrived. */
+  #authorizationMs = 0
+  #bodyMs = 0
+  #bodyBytes = 0
+  /** Whether the request should be quick if it is small, so that it counts for the alert on slow requests. */
+  isTimed = false
+  /** What the log says about a slow batch or transaction, whose permit names no store. */
+  contents:
+    | { readonly store: string | undefined; readonly operationCount: number; readonly barrierMs?: number }
+    | undefined = undefined
   /**
    * The value of the header `Trivet-Revision`. A handler sets it if it has read or written at a specific
    * revision. By default the header has the node's current revision.
@@ -102,6 +113,25 @@ export class DirectResponse {
     this.route = route
     this.message = message
     this.response = response
+  }
+
+  /** Set once the request is authorized. */
+  get permit(): Permit | undefined {
+    return this.#permit
+  }
+
+  set permit(permit: Permit | undefined) {
+    this.#permit = permit
+    this.#authorizationMs = this.#elapsedMs
+  }
+
+  onBodyRead(bytes: number): void {
+    this.#bodyBytes = bytes
+    this.#bodyMs = this.#elapsedMs - this.#authorizationMs
+  }
+
+  get #elapsedMs(): number {
+    return Math.round(performance.now() - this.#startedAt)
   }
 
   beginSpan(): void {
@@ -152,7 +182,7 @@ export class DirectResponse {
       else if (body.length > maxBodyBytesSentWithHead) response.end(body)
       else response.end(asBuffer(body).toString('latin1'), 'latin1')
     }
-    this.#logAndCountResponse(status)
+    this.#logAndCountResponse(status, body.length)
   }
 
   /**
@@ -201,7 +231,7 @@ export class DirectResponse {
     if (socket.destroyed) throw new ClientGone()
     if (!response.headersSent) {
       this.#writeHead(status, headerList)
-      this.#logAndEndSpan(status)
+      this.#logAndEndSpan(status, chunk?.length ?? 0)
     }
     if (chunk === undefined) return false
     const { promise, resolve } = Promise.withResolvers<unknown>()
@@ -222,8 +252,10 @@ export class DirectResponse {
   #abortConnection(thrown: unknown): void {
     this.response.destroy()
     this.response.end()
-    if (!(thrown instanceof ClientGone))
-      this.#responseContext.requestLog.logFailure(this, asTrivetError(thrown))
+    if (thrown instanceof ClientGone) return
+    const error = asTrivetError(thrown)
+    this.#responseContext.metrics.countError(error)
+    this.#responseContext.requestLog.logFailure(this, error)
   }
 
   /** Sends a response without a body: a 304, or the response to a HEAD request whose value was not read. */
@@ -266,12 +298,13 @@ export class DirectResponse {
     const { requestLog, metrics } = this.#responseContext
     if (thrown instanceof ClientGone) {
       requestLog.logDisconnect(this)
+      this.#checkDuration(0)
       this.span?.endAbandoned()
       this.response.destroy()
       return undefined
     }
     const error = asTrivetError(thrown)
-    metrics.countError(error.code)
+    metrics.countError(error)
     requestLog.logFailure(this, error)
     this.span?.recordError(error)
     return error
@@ -285,8 +318,8 @@ export class DirectResponse {
     this.response.writeHead(status, headerList)
   }
 
-  #logAndCountResponse(status: number): void {
-    this.#logAndEndSpan(status)
+  #logAndCountResponse(status: number, responseBytes = 0): void {
+    this.#logAndEndSpan(status, responseBytes)
     this.#recordDurationWhenFlushed()
   }
 
@@ -310,8 +343,34 @@ export class DirectResponse {
     )
   }
 
+  /** Logs and counts a slow request. The time ends when the response begins, because the client sets the pace then. */
+  #checkDuration(responseBytes: number): void {
+    const { route, permit, contents } = this
+    if (route === undefined || permit === undefined) return
+    const { metrics, requestLog } = this.#responseContext
+    const ms = this.#elapsedMs
+    const bytes = this.#bodyBytes + responseBytes
+    const barrier = this.#authorizationMs + (contents?.barrierMs ?? 0)
+    const waits =
+      ms > slowRequestMs ? waitsOf(ms, { barrier, body: this.#bodyMs, ...this.writeTiming }) : undefined
+    // A client that sends its body slowly must not raise an alert.
+    if (this.isTimed && bytes <= maxTimedBytes && waits?.waitedFor !== 'body')
+      metrics.countTimed(waits?.waitedFor)
+    if (waits === undefined) return
+    requestLog.slowRequests.add({
+      operation: `${this.message.method} ${route}`,
+      operations: contents?.operationCount ?? 1,
+      store: permit.store || contents?.store,
+      token: permit.token.name,
+      bytes,
+      ...waits,
+      request: this.requestId,
+    })
+  }
+
   /** Writes the log line and ends the span. */
-  #logAndEndSpan(status: number): void {
+  #logAndEndSpan(status: number, responseBytes: number): void {
+    this.#checkDuration(responseBytes)
     const { requestLog } = this.#responseContext
     if (requestLog.logsEveryRequest) requestLog.logResponse(this, status)
     if (this.span === undefined) return

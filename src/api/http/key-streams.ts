@@ -206,9 +206,10 @@ export class KeyStreams {
     throw new TrivetError('shutting-down', 'This node is shutting down: repeat the listing at another node')
   }
 
-  /** Converts a thrown error to the error for the client, and logs it if it is unexpected. */
+  /** Converts a thrown error to the error for the client, counts it, and logs it if it is unexpected. */
   #toClientError(thrown: unknown, request: FastifyRequest): TrivetError {
     const error = asTrivetError(thrown)
+    this.#deps.responseContext.metrics.countError(error)
     if (error.code === 'internal') {
       const { method, originalUrl: url, id } = request
       this.#deps.logger.error({ request: id, method, url, err: thrown }, 'a stream of keys failed')

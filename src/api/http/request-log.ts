@@ -1,9 +1,10 @@
 // Writes the log lines about requests. The level `debug` logs all requests, and the default level only
-// failures of the node. Each line has the request id that the response carries.
+// slow requests and failures of the node. Each line has the request id that the response carries.
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
 import { LoginRefusal } from '../../service/login/logins.ts'
+import { SlowRequestLog } from '../../service/slow-requests.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { traceparentOf } from './request-span.ts'
 
@@ -24,6 +25,7 @@ export type LoggedRequest = {
 const maxFailuresPerSecond = 10
 
 export class RequestLog {
+  readonly slowRequests: SlowRequestLog
   readonly #logger: Logger
   readonly #trustProxy: boolean
   /**
@@ -36,6 +38,7 @@ export class RequestLog {
 
   constructor({ logger, trustProxy }: { readonly logger: Logger; readonly trustProxy: boolean }) {
     this.#logger = logger
+    this.slowRequests = new SlowRequestLog(logger)
     this.#trustProxy = trustProxy
   }
 

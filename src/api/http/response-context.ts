@@ -57,7 +57,7 @@ export class ResponseContext {
    * not a valid request.
    */
   formatRefusal(error: TrivetError): string {
-    this.metrics.countError(error.code)
+    this.metrics.countError(error)
     const { headerList, body } = problemResponse(error)
     const framingHeaders = ['Content-Length', String(body.length), 'Connection', 'close']
     return `${formatResponseHead(error.status, [...this.commonHeaders(this.nextRequestId()), ...headerList, ...framingHeaders])}\r\n${body}`

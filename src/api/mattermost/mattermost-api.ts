@@ -142,6 +142,7 @@ export class MattermostApi {
     if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
     const secret = secretOf(message)?.trimStart()
     if (!secret) throw invalidToken()
+    response.isTimed = true
     response.permit = await service.auth.authorize({
       tokenHash: service.auth.hashOfSecret(secret),
       deadline: performance.now() + timeoutMsOrError,

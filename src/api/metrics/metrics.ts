@@ -2,7 +2,8 @@
 // Redis, and the metrics of the process.
 
 import { AggregatorRegistry, collectDefaultMetrics, Registry } from 'prom-client'
-import type { ErrorCode } from '../../protocol/errors.ts'
+import type { TrivetError } from '../../protocol/errors.ts'
+import { isFailure } from '../../protocol/request-counts.ts'
 import type { Service } from '../../service/service.ts'
 import { DurationHistograms, histogram } from './durations.ts'
 import { counter, gauge, logAppendMetrics, nodeMetrics, type ServerStats, seriesBy } from './node-metrics.ts'
@@ -34,6 +35,9 @@ export class Metrics {
   readonly #commandDurations = new DurationHistograms<{ readonly command: string }>(({ command }) => command)
   /** The number of errors by their code. */
   readonly #errorCounts = { http: new Map<string, number>(), redis: new Map<string, number>() }
+  readonly #failureCounts = new Map<string, number>()
+  #timedCount = 0
+  readonly #slowCountsByPhase = new Map<string, number>()
   /** The time at which this server last sent a complete backup, in seconds since 1970. */
   #lastBackupEpochSeconds = 0
   #processRegistry: Registry | undefined
@@ -42,7 +46,8 @@ export class Metrics {
   readonly redisRecorder = {
     took: (command: string, durationMs: number): void =>
       this.#commandDurations.add({ command }, durationMs / 1000),
-    failed: (code: string): void => increment(this.#errorCounts.redis, code),
+    failed: (error: TrivetError | string): void => this.#countError('redis', error),
+    timed: (slowPhase: string | undefined): void => this.countTimed(slowPhase),
   }
 
   /**
@@ -133,8 +138,19 @@ export class Metrics {
       ),
       counter(
         'trivet_http_errors_total',
-        'Errors by code, including requests that matched no route',
+        'Errors by code, including each operation of a batch and requests that matched no route',
         seriesBy('code', httpErrorCounts),
+      ),
+      counter(
+        'trivet_failed_operations_total',
+        'Errors that an operator must act on, by code, over all protocols',
+        seriesBy('code', this.#failureCounts),
+      ),
+      counter('trivet_timed_requests_total', 'Small requests for keys, over all protocols', this.#timedCount),
+      counter(
+        'trivet_slow_requests_total',
+        'Timed requests that took over 250 ms, by their longest phase',
+        seriesBy('phase', this.#slowCountsByPhase),
       ),
     ]
     return { metricList, connectionCount: this.#serverStats().connectionCount }
@@ -149,8 +165,30 @@ export class Metrics {
     this.#lastBackupEpochSeconds = Date.now() / 1000
   }
 
-  countError(code: ErrorCode): void {
-    increment(this.#errorCounts.http, code)
+  /** Counts a request that should be quick. If it was slow, `slowPhase` is where it waited. */
+  countTimed(slowPhase: string | undefined): void {
+    const report = this.#service.auth.tokenLoad.requestsToReport()
+    this.#timedCount += 1
+    report.timed += 1
+    if (slowPhase === undefined) return
+    increment(this.#slowCountsByPhase, slowPhase)
+    report.count('slow', slowPhase)
+  }
+
+  /** Counts the error of one operation over HTTP. */
+  countError(error: TrivetError): void {
+    this.#countError('http', error)
+  }
+
+  /** A string is the code of an error that only Redis has. */
+  #countError(protocol: 'http' | 'redis', error: TrivetError | string): void {
+    const report = this.#service.auth.tokenLoad.requestsToReport()
+    const code = typeof error === 'string' ? error : error.code
+    increment(this.#errorCounts[protocol], code)
+    report.count('errors', code)
+    if (typeof error === 'string' || !isFailure(error)) return
+    increment(this.#failureCounts, code)
+    report.count('failures', code)
   }
 }
 

@@ -90,6 +90,13 @@ function stateMetrics({
     gauge('trivet_store_keys', 'Keys of each store', storeSizeSeries('keys')),
     gauge('trivet_store_bytes', 'Keys and values of each store, in bytes', storeSizeSeries('bytes')),
     gauge(
+      'trivet_store_history_bytes',
+      'The history of each store that keeps one, in bytes',
+      stores.flatMap(({ name: store, reach }) =>
+        reach === undefined ? [] : [{ value: reach.bytes, labels: { store } }],
+      ),
+    ),
+    gauge(
       'trivet_quota_usage_ratio',
       'The used part of each quota of a store, or of an app as app:<id>',
       quotaSeries,

@@ -21,7 +21,10 @@ export const clusterRoutes = [
     operationId: 'getCluster',
     summary: 'The cluster as this node sees it, with or without a leader',
     resultSchema: ClusterDescription,
-    handler: ({ service }) => service.status.cluster(),
+    handler: async ({ service: { status }, permit }) => {
+      const [cluster, nearLimits] = await Promise.all([status.cluster(), status.nearLimits(permit.token)])
+      return nearLimits.length === 0 ? cluster : { ...cluster, nearLimits }
+    },
   }),
 
   route({

@@ -1,6 +1,7 @@
 // The commands that show the cluster's status and transfer its leadership.
 
 import type { Command } from 'commander'
+import { applicationFindings } from '../../protocol/application-findings.ts'
 import { findingText } from '../../protocol/diagnosis.ts'
 import { escapeControls } from '../../protocol/hidden-characters.ts'
 import { connectionOf, print, withClientOf, withConnectionFlags } from '../client/command.ts'
@@ -10,6 +11,7 @@ import {
   bestViewOf,
   checkQuorum,
   fetchNotReadyFindings,
+  fetchRequestCounts,
   findingsToShow,
   looksHealthy,
   queryEndpoints,
@@ -45,7 +47,10 @@ export function addClusterCommands(program: Command): void {
       })
       const bestView = bestViewOf(endpointViews)
       const clusterDescriptions = endpointViews.flatMap((view) => ('cluster' in view ? [view.cluster] : []))
-      const notes = statusNotes(bestView, endpointViews)
+      const { lastMinute, note } =
+        options.json || quorumError !== undefined ? {} : await fetchRequestCounts(connection, endpointViews)
+      const findingsOfApplications = applicationFindings(bestView, lastMinute)
+      const notes = [...statusNotes(bestView, endpointViews), ...(note === undefined ? [] : [note])]
       const failedEndpoints = endpointViews.filter((view) => 'error' in view).map(({ endpoint }) => endpoint)
       const otherFindings = [
         ...clusterDescriptions.flatMap(({ findings = [] }) => findings),
@@ -56,12 +61,14 @@ export function addClusterCommands(program: Command): void {
         quorumError === undefined &&
         notes.length === 0 &&
         otherFindings.length === 0 &&
+        findingsOfApplications.length === 0 &&
         looksHealthy(bestView)
       const paragraphs = [
         [...notes, ...upgradeNotes(bestView, clusterDescriptions, { hasFindings: findings.length > 0 })].join(
           '\n',
         ),
         ...findings.map(findingText),
+        ...findingsOfApplications.map(findingText),
         ...(isAllHealthy ? ['All is well.'] : []),
       ]
       print(

@@ -5,6 +5,7 @@
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { RequestCounts } from '../../protocol/request-counts.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/support/duration.ts'
 import { formatTable } from '../client/command.ts'
@@ -62,6 +63,37 @@ export async function checkQuorum(connection: ClusterAccess): Promise<TrivetErro
   } catch (cause) {
     if (!(cause instanceof TrivetError)) throw cause
     return cause
+  }
+}
+
+/** A node waits 2 s for the counts of a hanging member. */
+const requestCountsWaitMs = 3000
+
+/**
+ * Asks the nodes that follow the leader for the errors and slow requests of the last minute. Returns a note
+ * if they give no answer, and nothing if the token may not see the counts or the nodes do not have them.
+ */
+export async function fetchRequestCounts(
+  connection: ClusterAccess,
+  views: readonly EndpointView[],
+): Promise<{ readonly lastMinute?: RequestCounts | undefined; readonly note?: string }> {
+  const { id, leader } = bestViewOf(views)
+  if (leader === undefined) return {}
+  const endpoints = views
+    .filter((view) => hasResponded(view) && view.cluster.id === id && view.cluster.leader === leader)
+    .map(({ endpoint }) => endpoint)
+  const timeout = Math.min(requestCountsWaitMs, toMilliseconds(connection.timeout, 'timeout'))
+  await using client = connectRemote(
+    { ...connection, endpoints, timeout },
+    { usesIdempotencyKeysInsteadOfSession: true },
+  )
+  try {
+    return await client.usage({ limit: 1 })
+  } catch (error) {
+    if (!(error instanceof TrivetError)) throw error
+    return error.retryable
+      ? { note: `The errors and slow requests of the last minute could not be read (${error.code}).` }
+      : {}
   }
 }
 

@@ -72,13 +72,14 @@ export function addStoreCommands(program: Command): void {
 }
 
 function storeTable(stores: readonly StoreDescription[]): string {
-  const titles = ['NAME', 'KEYS', 'SIZE', 'TTL', 'LARGEST VALUE']
-  return tableWithSettings(titles, stores, ({ name, keys, bytes, ttl, maxValueBytes }) => [
+  const titles = ['NAME', 'KEYS', 'SIZE', 'TTL', 'MAX VALUE', 'HISTORY SIZE']
+  return tableWithSettings(titles, stores, ({ name, keys, bytes, ttl, maxValueBytes, historyUsedBytes }) => [
     name,
     keys,
     bytes === undefined ? undefined : bytesText(bytes),
     ttl,
     bytesText(maxValueBytes),
+    historyUsedBytes === undefined ? undefined : bytesText(historyUsedBytes),
   ])
 }
 

@@ -85,12 +85,12 @@ export function MembersPage() {
       <Commands
         lines={[
           'trivet member list',
-          'trivet leader n2',
-          'trivet member add n4 --http http://10.0.0.4:7001 --p2p /ip4/10.0.0.4/tcp/7101 --peer PEER_ID',
-          'trivet member replace n2 --http http://10.0.0.9:7001 --p2p /ip4/10.0.0.9/tcp/7101 --peer PEER_ID',
-          'trivet member add r1 --read-only --http http://10.1.0.1:7001 --p2p /ip4/10.1.0.1/tcp/7101 --peer PEER_ID',
-          'trivet member promote r1',
-          'trivet member remove n2',
+          'trivet leader ID',
+          'trivet member add ID --http http://10.0.0.4:7001 --p2p /ip4/10.0.0.4/tcp/7101 --peer PEER_ID',
+          'trivet member replace ID --http http://10.0.0.9:7001 --p2p /ip4/10.0.0.9/tcp/7101 --peer PEER_ID',
+          'trivet member add ID --read-only --http http://10.1.0.1:7001 --p2p /ip4/10.1.0.1/tcp/7101 --peer PEER_ID',
+          'trivet member promote ID',
+          'trivet member remove ID',
           curl('/v1/cluster'),
         ]}
       />

@@ -1,6 +1,7 @@
 // The Stores page: creates, updates and drops stores, and downloads a backup of the whole cluster.
 
 import { useEffect, useState } from 'preact/hooks'
+import { isNearLimit } from '../../protocol/quota.ts'
 import { Commands, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
@@ -63,10 +64,10 @@ export function StoresPage() {
           { title: 'Default TTL', renderCell: ({ ttl }) => ttl ?? 'no limit' },
           {
             title: 'History',
-            renderCell: ({ history = 'none', historyFrom }) =>
+            renderCell: ({ history = 'none', historyFrom, historyUsedBytes = 0 }) =>
               historyFrom === undefined
                 ? history
-                : `${history}, back to ${new Date(historyFrom.time).toLocaleString('sv')}`,
+                : `${history}, back to ${new Date(historyFrom.time).toLocaleString('sv')} (${formatBytes(historyUsedBytes)})`,
           },
         ]}
         renderActions={(store) => (
@@ -85,9 +86,9 @@ export function StoresPage() {
       <Commands
         lines={[
           'trivet store list',
-          'trivet store create sessions --ttl 1h',
-          'trivet store update sessions --history 7d --max-bytes 1GiB',
-          'trivet store drop sessions',
+          'trivet store create NAME --ttl 1h',
+          'trivet store update NAME --history 7d --max-bytes 1GiB',
+          'trivet store drop NAME',
           'trivet backup today.backup',
           'trivet restore today.backup',
           curl('/v1/backup', '-o today.backup'),
@@ -141,10 +142,12 @@ function BackupDialog({ close }: { readonly close: () => void }) {
   )
 }
 
-function formatUsedOfQuota(
-  format: (count: number) => string,
-  used: number,
-  quota: number | undefined,
-): string {
-  return quota === undefined ? format(used) : `${format(used)} of ${format(quota)}`
+function formatUsedOfQuota(format: (count: number) => string, used: number, quota: number | undefined) {
+  if (quota === undefined) return format(used)
+  return (
+    <span>
+      {isNearLimit(used, quota) && <span class="tag degraded">{used >= quota ? 'full' : 'nearly full'}</span>}{' '}
+      {format(used)} of {format(quota)}
+    </span>
+  )
 }

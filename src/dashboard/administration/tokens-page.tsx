@@ -158,10 +158,10 @@ export function TokensPage() {
       <Commands
         lines={[
           'trivet token list',
-          'trivet token create cart --store default --prefix cart/ --ttl 90d',
-          'trivet token update cart --ttl 90d',
-          'trivet token rotate cart --overlap 1h',
-          'trivet token revoke cart',
+          'trivet token create NAME --store STORE --prefix PREFIX --ttl 90d',
+          'trivet token update NAME --ttl 90d',
+          'trivet token rotate NAME --overlap 1h',
+          'trivet token revoke NAME',
           curl('/v1/tokens'),
         ]}
       />

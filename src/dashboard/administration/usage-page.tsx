@@ -5,7 +5,7 @@ import { usageRows } from '../../protocol/usage.ts'
 import { Commands } from '../commands.tsx'
 import { Failure } from '../failure.tsx'
 import { formatBytes, formatCount, formatNumber } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
+import { keyLabel, plainTokenName } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
 import { type KeyTreeRoot, useDefaultRoot, useRoots } from '../roots.ts'
@@ -27,7 +27,7 @@ export function UsagePage({ urlParts }: { readonly urlParts: readonly string[] }
       {type !== 'monitor' && <SizesSection urlParts={urlParts} />}
       {(type === 'admin' || type === 'monitor') && <TokenLoadSection />}
       <Commands
-        lines={['trivet usage', 'trivet usage --store default --prefix cart/', 'trivet usage --only load']}
+        lines={['trivet usage', 'trivet usage --store STORE --prefix PREFIX', 'trivet usage --only load']}
       />
     </>
   )
@@ -145,7 +145,10 @@ function TokenLoadSection() {
         rows={usageRows(clusterUsage)}
         idOf={({ token }) => token}
         columns={[
-          { title: 'Token', renderCell: ({ token }) => keyLabel(token) },
+          {
+            title: 'Token',
+            renderCell: ({ token }) => <span title={token}>{keyLabel(plainTokenName(token))}</span>,
+          },
           { title: 'Reads/s', isNumber: true, renderCell: ({ perSecond }) => formatRate(perSecond.reads) },
           { title: 'Writes/s', isNumber: true, renderCell: ({ perSecond }) => formatRate(perSecond.writes) },
           {

@@ -7,6 +7,7 @@ import { type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { useRerenderOnSample } from './cluster-poller.ts'
+import { ErrorTable } from './error-table.tsx'
 import { EventList } from './event-list.tsx'
 import { isUnreachable } from './events.ts'
 import { HealthSummary } from './health-summary.tsx'
@@ -15,18 +16,19 @@ import { RecentChanges } from './recent-changes.tsx'
 import { roleName, roleOf, TimeLine } from './time-line.tsx'
 
 export function ClusterPage() {
-  const { cluster, health, events, samples } = useRerenderOnSample(useSession().clusterPoller)
+  const { cluster, health, events, samples, lastMinute } = useRerenderOnSample(useSession().clusterPoller)
   const { value: roots } = useRoots()
   if (cluster === undefined || health === undefined) return <p class="quiet">Loading…</p>
   const memberIds = cluster.members.map(({ id }) => id)
   return (
     <div class="overview">
-      <HealthSummary cluster={cluster} health={health} />
+      <HealthSummary cluster={cluster} health={health} lastMinute={lastMinute} />
       <Totals cluster={cluster} roots={roots} />
       <div class="columns">
         <MemberTable cluster={cluster} />
         {roots !== undefined && roots.length > 0 && <RecentChanges roots={roots} />}
       </div>
+      {lastMinute !== undefined && <ErrorTable {...lastMinute} />}
       {events.length > 0 && (
         <div class="columns">
           <TimeLine samples={samples} members={memberIds} />

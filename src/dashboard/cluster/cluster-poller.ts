@@ -2,6 +2,7 @@
 // timeline show these samples. Each new sample also prompts the pages to refresh their data.
 
 import { useLayoutEffect, useState } from 'preact/hooks'
+import type { RequestCounts } from '../../protocol/request-counts.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { type ClusterDescription, type MemberDescription, TrivetError } from '../../sdk/index.ts'
 import { type ClusterEvent, eventsBetween, isUnreachable } from './events.ts'
@@ -18,6 +19,7 @@ const sampleIntervalMs = 1000
 /** The dashboard keeps this many samples, which cover ten minutes. */
 const maxSamples = 600
 const maxEvents = 200
+const requestCountsIntervalMs = 3000
 
 export class ClusterPoller {
   readonly #client: RemoteClient
@@ -27,6 +29,8 @@ export class ClusterPoller {
   readonly events: ClusterEvent[] = []
   /** The last known cluster status. It is out of date while `unreachableSince` is set. */
   cluster: ClusterDescription | undefined
+  /** The errors and slow requests of all members. Undefined if the token may not see them, or they are unknown. */
+  lastMinute: RequestCounts | undefined
   /** When the node stopped reporting the cluster status. Undefined while the node reports it. */
   unreachableSince: number | undefined
   /**
@@ -41,9 +45,10 @@ export class ClusterPoller {
    */
   refreshCount = 0
 
-  constructor(client: RemoteClient) {
+  constructor(client: RemoteClient, { maySeeLoad }: { readonly maySeeLoad: boolean }) {
     this.#client = client
     void this.#pollUntilStopped()
+    if (maySeeLoad) void this.#pollRequestCounts()
   }
 
   get isTokenRejected(): boolean {
@@ -57,7 +62,7 @@ export class ClusterPoller {
   /** The cluster's health. Undefined before the first sample. */
   get health(): Health | undefined {
     if (this.unreachableSince !== undefined) return unknownHealth
-    return this.cluster && healthOf(this.cluster)
+    return this.cluster && healthOf(this.cluster, this.lastMinute)
   }
 
   /**
@@ -101,6 +106,21 @@ export class ClusterPoller {
       await new Promise((resolve) =>
         setTimeout(resolve, Math.max(100, startedAt + sampleIntervalMs - Date.now())),
       )
+    }
+  }
+
+  /** This loop is separate, because its request needs a leader and waits for every member. */
+  async #pollRequestCounts(): Promise<void> {
+    const { signal } = this.#stopAborter
+    await this.waitUntil(() => true, signal)
+    while (!signal.aborted && !this.isTokenRejected) {
+      const isServing = this.unreachableSince === undefined && this.cluster?.leader !== undefined
+      // A failure only hides the counts, because the status names its cause.
+      const usage = isServing
+        ? await this.#client.usage({ limit: 1, signal }).catch(() => undefined)
+        : undefined
+      this.lastMinute = usage?.lastMinute
+      await new Promise((resolve) => setTimeout(resolve, requestCountsIntervalMs))
     }
   }
 

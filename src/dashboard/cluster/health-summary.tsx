@@ -1,6 +1,8 @@
 // Shows the cluster's health, with what is wrong and what to do. Each health level has its own icon and text,
 // so that it can be recognized without its colour.
 
+import { applicationFindings } from '../../protocol/application-findings.ts'
+import type { RequestCounts } from '../../protocol/request-counts.ts'
 import type { ClusterDescription } from '../../sdk/index.ts'
 import { formatNumber } from '../format.ts'
 import { disagreements } from './disagreements.ts'
@@ -32,13 +34,16 @@ export function HealthIcon({ level }: Pick<Health, 'level'>) {
 
 export function HealthSummary({
   cluster,
+  lastMinute,
   health: { level, title, detail },
 }: {
   readonly cluster: ClusterDescription
   readonly health: Health
+  readonly lastMinute: RequestCounts | undefined
 }) {
   const { leader, term, revision } = cluster
-  const problems = level === 'unknown' ? [] : (cluster.findings ?? [])
+  const problems =
+    level === 'unknown' ? [] : [...(cluster.findings ?? []), ...applicationFindings(cluster, lastMinute)]
   const disagreementTexts = level === 'unknown' ? [] : disagreements(cluster)
   return (
     <section class={`card health ${level}`}>
@@ -63,8 +68,8 @@ export function HealthSummary({
       </dl>
       {problems.length + disagreementTexts.length > 0 && (
         <ul class="alarms">
-          {problems.map((finding) => (
-            <FindingItem key={`${finding.problem} ${finding.members}`} finding={finding} />
+          {problems.map((finding, index) => (
+            <FindingItem key={`${finding.problem} ${finding.members.join() || index}`} finding={finding} />
           ))}
           {disagreementTexts.map((sentence) => (
             <li key={sentence}>{sentence}</li>

@@ -1,5 +1,7 @@
 // Summarizes the cluster's health: whether it serves clients, and how many more voters may fail.
 
+import { applicationFindings } from '../../protocol/application-findings.ts'
+import type { RequestCounts } from '../../protocol/request-counts.ts'
 import type { ClusterDescription } from '../../sdk/index.ts'
 import { formatCount } from '../format.ts'
 import { isUnreachable } from './events.ts'
@@ -20,7 +22,8 @@ export const unknownHealth: Health = {
   detail: 'This node does not report on the cluster. The other members may still serve clients.',
 }
 
-export function healthOf({ members, leader, findings = [] }: ClusterDescription): Health {
+export function healthOf(cluster: ClusterDescription, lastMinute?: RequestCounts): Health {
+  const { members, leader, findings = [] } = cluster
   const voters = members.filter(({ voter }) => voter)
   const availableVoterCount = voters.filter(
     (member) => !isUnreachable(member) && member.admitted !== false,
@@ -49,11 +52,14 @@ export function healthOf({ members, leader, findings = [] }: ClusterDescription)
     toleratedFailures === 0
       ? `but stop if ${voters.length === 1 ? 'it' : `one${optionalWordMore}`} fails`
       : `even if ${toleratedFailures === 1 ? `one${optionalWordMore} fails` : `${toleratedFailures}${optionalWordMore} fail`}`
-  const detail = `${voterCountText} Reads and writes work, ${toleranceText}.`
+  const affectsApplications = applicationFindings(cluster, lastMinute).length > 0
+  const detail = affectsApplications
+    ? `${voterCountText} Some requests may fail or be slow.`
+    : `${voterCountText} Reads and writes work, ${toleranceText}.`
   const unreachableCount = members.filter(isUnreachable).length
   if (unreachableCount > 0)
     return { level: 'degraded', title: `${formatCount(unreachableCount, 'node')} down`, detail }
-  if (findings.length > 0 || members.some(({ alarms }) => alarms.length > 0))
+  if (affectsApplications || findings.length > 0 || members.some(({ alarms }) => alarms.length > 0))
     return { level: 'degraded', title: 'Needs attention', detail }
   return { level: 'healthy', title: 'Healthy', detail }
 }

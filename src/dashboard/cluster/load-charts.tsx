@@ -12,6 +12,11 @@ type Metric = (load: NonNullable<MemberDescription['load']>) => number | undefin
 /** A chart appears once this many samples have a value above zero. */
 const minNonZeroSamples = 4
 
+/** Small rates keep a decimal, so that an occasional request does not show as 0. */
+function rateLabel(value: number): string {
+  return value < 10 ? String(Number(value.toFixed(2))) : formatNumber(value)
+}
+
 function latencyLabel(value: number): string {
   return value < 1000 ? `${value} ms` : `${value / 1000} s`
 }
@@ -52,10 +57,10 @@ export function LoadCharts({
           {...commonChartProps}
           title={title}
           lines={linesOf(perSecond)}
-          formatAxisValue={formatNumber}
+          formatAxisValue={rateLabel}
           formatLegendValue={(id, sampleIndex) => {
             const value = valueAt(id, sampleIndex, perSecond)
-            return value === undefined ? '–' : formatNumber(value)
+            return value === undefined ? '–' : rateLabel(value)
           }}
         />
       )

@@ -44,6 +44,13 @@ function colourGetter(name: string): () => string {
   return () => getComputedStyle(document.documentElement).getPropertyValue(name).trim()
 }
 
+function indexesBesideGaps({ data }: uPlot, seriesIndex: number): number[] {
+  const values = Array.from(data[seriesIndex] ?? [], (value) => typeof value === 'number')
+  return values.flatMap((isMeasured, index) =>
+    isMeasured && (values[index - 1] === false || values[index + 1] === false) ? [index] : [],
+  )
+}
+
 /**
  * Builds the options for uPlot. `latestProps` returns the current props, because a chart outlives the render
  * that created it.
@@ -67,7 +74,7 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
       x: { time: true, range: () => [...latestProps().timeRange] },
       y: isLogarithmic
         ? { distr: 3, range: () => [Math.min(...tickValues()), Math.max(...tickValues())] }
-        : { range: (_chart, _least, max) => [0, Math.max(4, (max || 0) * 1.1)] },
+        : { range: (_chart, _least, max) => [0, Math.max(1, (max || 0) * 1.1)] },
     },
     axes: [
       {
@@ -91,7 +98,14 @@ function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Op
       ...lines.map(({ colourIndex }) => ({
         stroke: colourGetter(`--member-${colourIndex % 7}`),
         width: 1.75,
-        points: { show: false },
+        // A latency exists only while there are requests, and a line alone would hide a single measurement.
+        points: {
+          show: false,
+          size: 5,
+          width: 0,
+          fill: colourGetter(`--member-${colourIndex % 7}`),
+          filter: indexesBesideGaps,
+        },
       })),
     ],
     hooks: {

@@ -3,6 +3,7 @@
 import type { RemoteClient } from '../../sdk/client.ts'
 import { clusterTime } from '../clock.ts'
 import { formatTimeAgo } from '../format.ts'
+import { plainTokenName } from '../key-label.ts'
 import { ChangedKeys, verbOf } from '../keys/history/change-facts.tsx'
 import { type ChangeGroup, readChangeGroups } from '../keys/history/change-groups.ts'
 import { useQuery } from '../query.ts'
@@ -49,9 +50,9 @@ export function RecentChanges({ roots }: { readonly roots: readonly KeyTreeRoot[
                 <span>
                   <ChangedKeys store={store} group={group} />
                 </span>
-                <small>
+                <small title={by}>
                   {verbOf(group)}
-                  {by !== undefined && ` by ${by}`}
+                  {by !== undefined && ` by ${plainTokenName(by)}`}
                   {roots.length > 1 && ` in ${store}`}
                 </small>
                 <time dateTime={time.toISOString()} title={time.toLocaleString('sv')}>

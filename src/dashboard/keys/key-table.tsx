@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { formatBytes, formatNumber } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
+import { boundedKeyLabel, keyLabel } from '../key-label.ts'
 import { Pager } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
 import { hrefOf } from '../route.ts'
@@ -71,7 +71,7 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
               title: 'Key',
               renderCell: ({ key }) => (
                 <a href={hrefOf('keys', store, key)} title={keyLabel(key)}>
-                  {keyLabel(key.slice(prefix.length) || key)}
+                  {boundedKeyLabel(key.slice(prefix.length) || key)}
                 </a>
               ),
             },

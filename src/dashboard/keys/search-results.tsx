@@ -2,11 +2,11 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { errorMessage, formatCount } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
 import { identityOfRoots, type KeyTreeRoot } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { VirtualList } from '../virtual-list.tsx'
 import type { KeySelection } from './key-tree.ts'
+import { OneLineKey } from './one-line-key.tsx'
 import { type SearchResult, search } from './search.ts'
 
 /**
@@ -97,9 +97,7 @@ export function SearchResults({
               onClick={() => selectHit(hitIndex)}
             >
               {roots.length > 1 && <small class="store">{root.store}</small>}
-              <span class="name" title={keyLabel(key)}>
-                {keyLabel(key)}
-              </span>
+              <OneLineKey name={key} />
             </div>
           )
         }}

@@ -2,10 +2,10 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { formatBytes, formatNumber } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
 import { isSameRoot } from '../roots.ts'
 import { VirtualList } from '../virtual-list.tsx'
 import type { KeySelection, KeyTree, TreeRow } from './key-tree.ts'
+import { OneLineKey } from './one-line-key.tsx'
 import { RemainingTtl } from './remaining-ttl.tsx'
 
 function isSelected(row: TreeRow, selected: KeySelection | undefined): boolean {
@@ -123,7 +123,7 @@ function RowContent({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTr
               tree.setFolderOpen(row.root, row.folder.prefix, !row.isOpen)
             }}
           />
-          <span class="name">{row.depth === 0 ? name : keyLabel(name)}</span>
+          {row.depth === 0 ? <span class="name">{name}</span> : <OneLineKey name={name} />}
           {row.keyCount !== undefined && <small>{formatNumber(row.keyCount)}</small>}
         </>
       )
@@ -131,9 +131,7 @@ function RowContent({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTr
     case 'key':
       return (
         <>
-          <span class="name" title={keyLabel(row.listedKey.key)}>
-            {keyLabel(row.name === '' ? row.listedKey.key : row.name)}
-          </span>
+          <OneLineKey name={row.name || row.listedKey.key} wholeKey={row.listedKey.key} />
           {row.listedKey.expires !== undefined && <RemainingTtl expires={new Date(row.listedKey.expires)} />}
           {row.listedKey.leased === true && <small>leased</small>}
           <small>{formatBytes(row.listedKey.size)}</small>

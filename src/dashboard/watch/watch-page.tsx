@@ -6,7 +6,7 @@ import { watchCommands } from '../command-lines.ts'
 import { Commands } from '../commands.tsx'
 import { DiffView } from '../diff-view.tsx'
 import { errorMessage, formatClockTime, formatCount, formatNumber } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
+import { keyLabel, plainTokenName } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type KeyTreeRoot, useRoots } from '../roots.ts'
 import { baseUrl, hrefOf, navigateTo } from '../route.ts'
@@ -208,7 +208,7 @@ function lineOf({ type, key, time, by, revision, before, after, valueSummary }: 
       <small>
         {by !== undefined && (
           <>
-            by <b>{by}</b>,{' '}
+            by <b title={by}>{plainTokenName(by)}</b>,{' '}
           </>
         )}
         revision {formatNumber(revision)}

@@ -328,7 +328,10 @@ export const requestShape = Type.Union([
    */
   taggedObject('drain', {}),
   /** Asks for the receiver's load per token. Sent only to members with the feature `tokenUsage`. */
-  taggedObject('usage', {}),
+  taggedObject('usage', {
+    /** Asks for `lastMinute` too. Sent only to members with the feature `requestCounts`. */
+    withRequests: Type.Optional(Type.Boolean()),
+  }),
   /**
    * Asks the receiver to read these ranges of rows into its cache, because a command that deletes them is
    * about to be proposed. Applying that command then need not wait for the disk. The receiver responds when
@@ -362,11 +365,15 @@ const usageCounts = closedObject({
   writtenBytes: nonNegativeNumber,
 })
 const usageFields = { perSecond: usageCounts, total: usageCounts }
+const namedCounts = Type.Array(closedObject({ name: shortText, count: uint53 }), { maxItems: 256 })
 
 export const responseShape = Type.Union([
   taggedObject('usage', {
     tokens: Type.Array(closedObject({ token: shortText, ...usageFields }), { maxItems: usageLimits.tokens }),
     other: closedObject(usageFields),
+    lastMinute: Type.Optional(
+      closedObject({ timed: uint53, slow: namedCounts, errors: namedCounts, failures: namedCounts }),
+    ),
   }),
   taggedObject('identity', {
     id: nameSchema,

@@ -1,5 +1,6 @@
 // Measures the client load of a node: the rate and latency of reads and writes in the last two seconds.
 
+import type { UsageCounts } from '../../protocol/usage.ts'
 import type { Clock } from '../../runtime/clock.ts'
 
 type RateAndLatency = {
@@ -55,10 +56,16 @@ export class LoadMeter {
     return this.#loads
   }
 
-  /** Counts keys that were read. */
+  /** Counts keys that were read from the state, which tells background work that clients are active. */
   countKeysRead(keys: number): void {
     this.keysRead += keys
-    if (this.#currentInterval !== undefined) this.#currentInterval.reads += keys
+  }
+
+  /** Counts operations as the service reports them, because one command or read of the state may hold many. */
+  countOperations({ reads, writes }: UsageCounts): void {
+    if (this.#currentInterval === undefined) return
+    this.#currentInterval.reads += reads
+    this.#currentInterval.writes += writes
   }
 
   /**
@@ -69,11 +76,9 @@ export class LoadMeter {
     addToHistogram(this.#currentInterval?.readTimes, milliseconds, reads)
   }
 
-  /** Counts a write, with the time from its arrival to its outcome. */
+  /** Records the time from a write's arrival to its outcome. */
   recordWrite(milliseconds: number): void {
-    if (this.#currentInterval === undefined) return
-    this.#currentInterval.writes += 1
-    addToHistogram(this.#currentInterval.writeTimes, milliseconds, 1)
+    addToHistogram(this.#currentInterval?.writeTimes, milliseconds, 1)
   }
 
   /** Starts a new interval and updates `loads`. Call this twice a second. */

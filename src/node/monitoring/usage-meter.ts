@@ -1,5 +1,7 @@
-// Sums the usage of each token over the threads of this node, and on request over all members.
+// Sums the usage of each token, the errors and the slow requests over the threads of this node, and on request
+// over all members.
 
+import { type RequestCounts, sumRequestCounts } from '../../protocol/request-counts.ts'
 import {
   type ClusterUsage,
   noUsage,
@@ -15,10 +17,10 @@ import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
 
 /** The usage that one thread has counted since its last report, by token name. */
-export type UsageDelta = readonly (readonly [token: string, counts: UsageCounts])[]
+type UsageDelta = readonly (readonly [token: string, counts: UsageCounts])[]
 
 export type UsageApi = {
-  add(delta: UsageDelta): void
+  add(delta: UsageDelta, requests?: RequestCounts): void
   /** Returns the cluster-wide usage of the `limit` busiest tokens. It works without a leader. */
   gather(limit: number): Promise<ClusterUsage>
 }
@@ -29,6 +31,8 @@ type UsageMeterOptions = {
   readonly members: () => readonly Member[]
   /** Asks a member for its usage. Resolves with undefined if the member does not respond in time. */
   readonly requestUsage: (member: Member) => Promise<UsageByToken | undefined>
+  /** Called with all counts that a thread reports. */
+  readonly onCounts?: (counts: UsageCounts) => void
   readonly clock: Clock
 }
 
@@ -46,6 +50,7 @@ export class UsageMeter implements UsageApi {
   readonly #startedAt: number
   readonly #tallies = new Map<string, TokenTally>()
   readonly #tallyOfOtherTokens = newTally()
+  readonly #requestsByInterval = new Map<number, RequestCounts>()
   #pendingGather: Promise<ClusterUsage> | undefined
 
   constructor(options: UsageMeterOptions) {
@@ -56,12 +61,22 @@ export class UsageMeter implements UsageApi {
   /** The usage by token on this node alone. */
   get localUsage(): UsageByToken {
     const tokens = Array.from(this.#tallies, ([token, tally]) => ({ token, ...this.#usageOf(tally) }))
-    return keepBusiestTokens({ tokens, other: this.#usageOf(this.#tallyOfOtherTokens) }, usageLimits.tokens)
+    this.#forgetOldRequests()
+    return {
+      ...keepBusiestTokens({ tokens, other: this.#usageOf(this.#tallyOfOtherTokens) }, usageLimits.tokens),
+      lastMinute: sumRequestCounts([...this.#requestsByInterval.values()]),
+    }
   }
 
-  add(delta: UsageDelta): void {
+  add(delta: UsageDelta, requests?: RequestCounts): void {
     const interval = Math.floor(this.#elapsedMs / usageIntervalMs)
+    this.#forgetOldRequests()
+    this.#requestsByInterval.set(
+      interval,
+      sumRequestCounts([this.#requestsByInterval.get(interval), requests]),
+    )
     for (const [token, counts] of delta) {
+      this.#options.onCounts?.(counts)
       const tally = this.#tallies.get(token) ?? newTally()
       this.#tallies.set(token, tally)
       this.#addTo(tally, counts, [[interval, counts]])
@@ -97,9 +112,15 @@ export class UsageMeter implements UsageApi {
     return {
       tokens: Array.from(usageByToken, ([token, usages]) => ({ token, ...sumUsage(usages) })),
       other: sumUsage(reports.map(({ other }) => other)),
+      lastMinute: sumRequestCounts(reports.map(({ lastMinute }) => lastMinute)),
       nodes: [id, ...ids.filter((_, at) => responses[at] !== undefined)].sort(),
       missing: ids.filter((_, at) => responses[at] === undefined),
     }
+  }
+
+  #forgetOldRequests(): void {
+    for (const interval of this.#requestsByInterval.keys())
+      if (interval < this.#oldestRecentInterval) this.#requestsByInterval.delete(interval)
   }
 
   get #elapsedMs(): number {

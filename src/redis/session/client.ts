@@ -2,12 +2,14 @@
 // subscriptions.
 
 import type { Socket } from 'node:net'
+import type { WriteTiming } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { TracedSpan } from '../../runtime/tracing.ts'
 import type { Logger } from '../../service/listening.ts'
 import type { AuthorizationMode, Call, Permit } from '../../service/permit.ts'
 import type { Scripts } from '../../service/scripts/scripts.ts'
 import type { Service } from '../../service/service.ts'
+import type { SlowRequestLog } from '../../service/slow-requests.ts'
 import { type ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
 import { parseDatabaseNumber } from '../commands/arguments.ts'
 import type { CommandCounts } from '../info/statistics.ts'
@@ -35,9 +37,14 @@ export type ServerContext = {
   readonly requestCombiner: RequestCombiner
   readonly keyChangeFeeds: KeyChangeFeeds
   readonly logger: Logger
+  readonly slowRequests: SlowRequestLog
   readonly threadState: ThreadState
   readonly metrics:
-    | { took(command: string, milliseconds: number): void; failed(code: string): void }
+    | {
+        took(command: string, milliseconds: number): void
+        failed(error: TrivetError | string): void
+        timed(slowPhase: string | undefined): void
+      }
     | undefined
 }
 
@@ -93,6 +100,8 @@ export class Client implements ListedClient {
   treatsNodeAsReplica = false
   /** The tracing span of the commands that are being executed. */
   span: TracedSpan | undefined
+  /** The phases of the write that is being answered, if it needed no script. */
+  writeTiming: WriteTiming | undefined
   readonly #disconnectSignal: AbortSignal
   readonly #connectedAt = performance.now()
   #tokenName: string | undefined
@@ -127,6 +136,10 @@ export class Client implements ListedClient {
 
   get login(): Login | undefined {
     return this.#login
+  }
+
+  get tokenName(): string | undefined {
+    return this.#tokenName
   }
 
   get database(): number {

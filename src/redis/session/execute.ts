@@ -41,6 +41,7 @@ async function executeBlindWrite(client: Client, write: BlindWrite): Promise<Red
     operation: { store: permit.store, ...write.operation },
     conditions: write.conditions,
   })
+  client.writeTiming = result.timing
   if (client.span?.isRecorded) addWritePhaseSpans(client.span, result.timing, performance.now())
   const { outcome } = result
   if (
@@ -73,6 +74,7 @@ export async function writeInOneTransaction(
     },
     { waitsAfterDisconnect: true },
   )
+  client.writeTiming = result.timing
   if (client.span?.isRecorded) addWritePhaseSpans(client.span, result.timing, performance.now())
   const { results, revision } = result.unwrap()
   client.tracking.recordOwnWrite(revision)

@@ -2,7 +2,9 @@
 // connection's state, and records its metrics and span.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { slowRequestMs } from '../../protocol/request-counts.ts'
 import { spanKinds, Tracing } from '../../runtime/tracing.ts'
+import { maxTimedBytes, waitsOf } from '../../service/slow-requests.ts'
 import { keywordOf } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { lookUpCommand } from '../commands/table.ts'
@@ -172,6 +174,46 @@ export class Session {
     })
   }
 
+  #countErrorsOfExec(replies: readonly RedisReply[]): void {
+    for (const reply of replies) {
+      const error = errorText(reply)
+      if (error !== undefined) this.client.server.metrics?.failed(errorLabel(error))
+    }
+  }
+
+  /** Logs and counts a slow command, or a slow group of pipelined commands. */
+  #checkDuration(
+    commands: readonly (Command | RedisError)[],
+    replies: readonly RedisReply[],
+    ms: number,
+  ): void {
+    const { server, login, tokenName, writeTiming } = this.client
+    const first = commands[0]
+    if (login === undefined || first === undefined || first instanceof RedisError) return
+    const isTimed =
+      commands.length > 1 ||
+      first.name === 'EXEC' ||
+      ((first.spec.keys ?? first.spec.luaScriptForm) !== undefined && !this.#transaction.isOpen)
+    // Only slow commands are measured in bytes, to keep that loop out of the usual path.
+    if (ms <= slowRequestMs) {
+      if (isTimed) server.metrics?.timed(undefined)
+      return
+    }
+    const bytes =
+      bytesOf(commands.map((command) => (command instanceof RedisError ? null : command.args))) +
+      bytesOf(replies)
+    const waits = waitsOf(ms, writeTiming ?? {})
+    if (isTimed && bytes <= maxTimedBytes) server.metrics?.timed(waits.waitedFor)
+    server.slowRequests.add({
+      operation: `Redis ${first.name}`,
+      operations: commands.length,
+      store: login.store,
+      token: tokenName,
+      bytes,
+      ...waits,
+    })
+  }
+
   #recordMetrics(
     commands: readonly (Command | RedisError)[],
     replies: readonly RedisReply[],
@@ -181,6 +223,8 @@ export class Session {
     const { infoCounts, span, lastCommand } = client
     const { metrics } = client.server
     lastCommand.at = performance.now()
+    this.#checkDuration(commands, replies, lastCommand.at - startedAt)
+    client.writeTiming = undefined
     const usecPerCommand = (1000 * (lastCommand.at - startedAt)) / commands.length
     const shouldLogCommands = client.server.logger.isLevelEnabled?.('debug') === true
     let serverError: TrivetError | undefined
@@ -196,7 +240,8 @@ export class Session {
       // Only a server error marks the span as failed. A client's mistake does not.
       if (serviceError !== undefined && serviceError.status >= 500) serverError = serviceError
       const error = errorText(reply)
-      if (error !== undefined) metrics?.failed(serviceError?.code ?? errorLabel(error))
+      if (error !== undefined) metrics?.failed(serviceError ?? errorLabel(error))
+      else if (command.name === 'EXEC' && Array.isArray(reply)) this.#countErrorsOfExec(reply)
       // Each command of a group is recorded with the latency of the whole group, because each waits that
       // long.
       if (!(command instanceof RedisError)) metrics?.took(command.name, lastCommand.at - startedAt)
@@ -225,4 +270,12 @@ function errorLabel(error: string): string {
       error,
     )?.[0] ?? 'ERR'
   )
+}
+
+/** The size of the keys and values in arguments or replies. */
+function bytesOf(part: RedisReply): number {
+  if (typeof part !== 'object' || part === null) return 0
+  if (part instanceof Uint8Array) return part.length
+  if (Array.isArray(part)) return part.reduce((sum: number, item) => sum + bytesOf(item), 0)
+  return 'encoded' in part ? part.encoded.length : 0
 }

@@ -138,6 +138,8 @@ export const featureVersions = {
   auditedBackupDigest: 11,
   /** A login rule or an app can give each of its users a quota (`user-quota.ts`). */
   userQuotas: 11,
+  /** A member reports its errors and slow requests with its usage, if a peer asks for them. */
+  requestCounts: 11,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

@@ -2,6 +2,7 @@
 // documents the methods that it shares with this class.
 
 import type { AuditPage, ResolvedAuditQuery } from '../../protocol/audit.ts'
+import type { NearLimit } from '../../protocol/cluster.ts'
 import type { AppliedState } from '../apply/apply.ts'
 import { supports } from '../model/features.ts'
 import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
@@ -10,11 +11,14 @@ import type { ListBytes } from '../model/reads.ts'
 import type { AppStatus, StoreStatus } from '../model/stores.ts'
 import type { Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
+import { NearLimits } from '../tables/near-limits.ts'
 import type { SessionUsage } from '../tables/sessions.ts'
 import { statusOf } from '../tables/stores.ts'
 
 /** The approximate memory of one store in a listing, in bytes. */
 const estimatedBytesPerStore = 512
+
+const maxNearLimits = 1000
 
 export class Catalog {
   readonly #appliedState: AppliedState
@@ -93,6 +97,30 @@ export class Catalog {
 
   get sessionUsage(): SessionUsage {
     return this.#appliedState.clientOutcomes.sessionUsage(this.#appliedState.commandVersion)
+  }
+
+  /** Returns the quotas and limits that are nearly used up, the fullest first, without those of single users. */
+  nearLimits(): readonly NearLimit[] {
+    const { stores, tokens, leases, clientOutcomes, limits, commandVersion } = this.#appliedState
+    const near = new NearLimits()
+    const checkQuotas = (scope: 'store' | 'app', name: string, status: StoreStatus | AppStatus) => {
+      near.check(scope, name, 'keys', status.keys, status.maxKeys)
+      near.check(scope, name, 'bytes', status.bytes, status.maxBytes)
+    }
+    for (const store of stores.statuses()) checkQuotas('store', store.name, store)
+    for (const app of stores.apps()) checkQuotas('app', app.id, app)
+    near.checkTeams('tokens', tokens.secretsByTeam, { team: limits.tokens, cluster: limits.clusterTokens })
+    near.checkTeams('bytes of grants', tokens.grantBytesByTeam, {
+      team: limits.teamGrantBytes,
+      cluster: limits.clusterGrantBytes,
+    })
+    near.checkTeams('logins', tokens.loginsByTeam, { team: limits.ruleLogins, cluster: limits.clusterLogins })
+    leases.findNearLimits(near, limits.leases)
+    clientOutcomes.findNearLimits(near, commandVersion)
+    return near.found
+      .filter(({ scope, name }) => scope !== 'token' || tokens.byName(name)?.login !== true)
+      .sort((one, other) => other.used / other.limit - one.used / one.limit)
+      .slice(0, maxNearLimits)
   }
 
   get leaseUsage(): LeaseUsage {

@@ -7,6 +7,7 @@ import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { type ExpiredRow, type IdempotencyKeys, isOutcomeKept } from './idempotency.ts'
 import type { LogPoint } from './log-point.ts'
+import type { NearLimits } from './near-limits.ts'
 import type { Sessions, SessionUsage } from './sessions.ts'
 import type { WriteSender } from './shares.ts'
 
@@ -100,6 +101,11 @@ export class ClientOutcomeTable {
 
   sessionUsage(commandVersion: number): SessionUsage {
     return this.#sessions.usage(commandVersion)
+  }
+
+  findNearLimits(near: NearLimits, commandVersion: number): void {
+    this.#sessions.findNearLimits(near, commandVersion)
+    this.#idempotencyKeys.findNearLimits(near)
   }
 
   /** Returns the session rows that have changed since the last call, for the next LevelDB batch. */

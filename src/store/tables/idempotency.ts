@@ -15,6 +15,7 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
 import { compareLogPoints, type LogPoint, logPointLayout } from './log-point.ts'
+import type { NearLimits } from './near-limits.ts'
 import { overloadedRefusal, UsageCounter, type WriteSender } from './shares.ts'
 
 /**
@@ -79,6 +80,13 @@ export class IdempotencyKeys {
 
   constructor(limits: Limits) {
     this.#limits = limits
+  }
+
+  findNearLimits(near: NearLimits): void {
+    const { teamIdempotencyKeys: team, clusterIdempotencyKeys: cluster, tokenIdempotencyKeys } = this.#limits
+    near.checkTeams('idempotency keys', this.#keyCountByTeam, { team, cluster })
+    for (const [identity, used] of this.#keyCountByIdentity.entries())
+      near.check('token', identity, 'idempotency keys', used, tokenIdempotencyKeys)
   }
 
   /**

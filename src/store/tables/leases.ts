@@ -6,6 +6,7 @@ import type { RowWriter } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { DueRecord } from '../model/commands.ts'
 import type { LeaseQuery, LeaseRow, LeaseStatus } from '../model/leases.ts'
+import type { Limits } from '../model/limits.ts'
 import { subjectKeyOf } from '../model/subject-share.ts'
 import {
   decodeLease,
@@ -17,6 +18,7 @@ import {
   splitRowName,
 } from '../rows/lease-rows.ts'
 import { corruptStateError, rowName } from '../rows/record.ts'
+import type { NearLimits } from './near-limits.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 import { isOpen, type StoreTable } from './stores.ts'
 
@@ -24,6 +26,14 @@ import { isOpen, type StoreTable } from './stores.ts'
 export type OpenLease = Omit<LeaseRow, 'expires'> & { expires: number; readonly keys: Set<string> }
 
 type KeyAttachment = { readonly lease: OpenLease; readonly revision: number; readonly valueBytes: number }
+
+/** Each count of a `LeaseUsage`, and its name in a refusal. */
+export const leaseUsageFields = [
+  ['leases', 'leases'],
+  ['keys', 'leased keys'],
+  ['keyBytes', 'leased key bytes'],
+  ['valueBytes', 'leased value bytes'],
+] as const
 
 /** The counts that `leaseLimits` restricts. */
 export type LeaseUsage = { leases: number; keys: number; keyBytes: number; valueBytes: number }
@@ -85,6 +95,15 @@ export class LeaseTable {
 
   usageOf(team: string): Readonly<LeaseUsage> {
     return this.#usageByTeam.get(team) ?? emptyLeaseUsage()
+  }
+
+  findNearLimits(near: NearLimits, limits: Limits['leases']): void {
+    for (const [field, resource] of leaseUsageFields) {
+      near.check('cluster', '', resource, this.totalUsage[field], limits[`${resource} of the cluster`])
+      const teamLimit = limits[`${resource} of a token`]
+      for (const [team, usage] of this.#usageByTeam)
+        near.check('team', team, resource, usage[field], teamLimit)
+    }
   }
 
   /**

@@ -18,7 +18,7 @@ export type WriteSender = {
   readonly subjectShare?: number | undefined
 }
 
-type TeamAndClusterLimits = { readonly team: number; readonly cluster: number }
+export type TeamAndClusterLimits = { readonly team: number; readonly cluster: number }
 
 export class UsageCounter {
   readonly #byTeam = new Map<string, number>()
@@ -30,6 +30,10 @@ export class UsageCounter {
 
   usageOf(team: string): number {
     return this.#byTeam.get(team) ?? 0
+  }
+
+  entries(): Iterable<readonly [team: string, usage: number]> {
+    return this.#byTeam
   }
 
   /** Adds an amount to a team's usage. A negative amount releases usage. */

@@ -42,3 +42,12 @@ it('keeps the usage of the 1,000 busiest tokens, and sums up the other tokens', 
     other: { total: { reads: 4999 } },
   })
 })
+
+it('sums the errors of all threads, and forgets them after a minute', () => {
+  const { meter, clock } = open()
+  for (clock.now of [0, 0, 30_000])
+    meter.add([], { timed: 1, slow: [], errors: [{ name: 'overloaded', count: 2 }], failures: [] })
+  expect(meter.localUsage.lastMinute).toMatchObject({ timed: 3, errors: [{ count: 6 }] })
+  clock.now = 65_000
+  expect(meter.localUsage.lastMinute).toMatchObject({ timed: 1, errors: [{ count: 2 }] })
+})

@@ -2,7 +2,7 @@
 
 import type { ChangeInfo } from '../../../sdk/index.ts'
 import { formatCount, formatNumber } from '../../format.ts'
-import { keyLabel } from '../../key-label.ts'
+import { boundedKeyLabel, plainTokenName } from '../../key-label.ts'
 import { hrefOf } from '../../route.ts'
 import type { ChangeGroup } from './change-groups.ts'
 
@@ -30,7 +30,7 @@ export function ChangeFacts({
       {by !== undefined && (
         <>
           {' '}
-          by <b>{by}</b>
+          by <b title={by}>{plainTokenName(by)}</b>
         </>
       )}{' '}
       <small>
@@ -58,7 +58,7 @@ export function ChangedKeys({
   const otherKeysText = formatCount(changes.length - 1 + Number(hasMore), 'other key')
   return (
     <>
-      <a href={hrefOf('keys', store, key)}>{keyLabel(key)}</a>
+      <a href={hrefOf('keys', store, key)}>{boundedKeyLabel(key)}</a>
       {changes.length > 1 && ` and ${hasMore ? 'at least ' : ''}${otherKeysText}`}
     </>
   )

@@ -10,7 +10,13 @@ import { identityOf, nameOfIdentity, type Owner } from '../../model/identity.ts'
 import type { Limits } from '../../model/limits.ts'
 import { limitForShare, subjectKeyOf } from '../../model/subject-share.ts'
 import type { Token } from '../../model/tokens.ts'
-import { countKey, emptyLeaseUsage, type LeaseUsage, type OpenLease } from '../../tables/leases.ts'
+import {
+  countKey,
+  emptyLeaseUsage,
+  type LeaseUsage,
+  leaseUsageFields,
+  type OpenLease,
+} from '../../tables/leases.ts'
 import type { OpenStore } from '../../tables/stores.ts'
 import { countDeltaOf, type DeletedRange, type Mutation } from '../changes.ts'
 import type { HandlerContext, Refused } from '../commit.ts'
@@ -34,14 +40,6 @@ type LeaseGrowthOfSubject = {
   readonly shareOfLimits: number
   readonly added: LeaseUsage
 }
-
-/** Each count of a `LeaseUsage`, and its name in a refusal. */
-const leaseUsageFields = [
-  ['leases', 'leases'],
-  ['keys', 'leased keys'],
-  ['keyBytes', 'leased key bytes'],
-  ['valueBytes', 'leased value bytes'],
-] as const
 
 const noRanges: readonly DeletedRange[] = []
 

@@ -177,7 +177,7 @@ export function clusterSteps(): void {
     await page.setViewportSize({ width: 360, height: 700 })
     for (const link of await page.getByRole('navigation').getByRole('link').all()) {
       await link.click()
-      await page.getByText('Equivalent commands').or(page.getByRole('tree')).first().waitFor()
+      await page.getByText('Example commands').or(page.getByRole('tree')).first().waitFor()
       expect(await cutParts(), String(await link.textContent())).toEqual([])
     }
     await other.store('default').set('blob', new Uint8Array(64))
