@@ -125,7 +125,7 @@ class BatchExecution {
       ])
     }
     const timing = this.#longestTiming
-    const store = items.find(({ target }) => target !== undefined)?.target?.store
+    const store = items[0] && firstStoreOf(items[0])
     const contents = { store, operationCount: items.length, barrierMs: this.#barrierMs }
     return {
       results: this.#results,
@@ -273,6 +273,11 @@ class BatchExecution {
       replayed,
     }
   }
+}
+
+function firstStoreOf({ target, parsed }: BatchItem): string | undefined {
+  if (parsed instanceof TrivetError || parsed.operation.type !== 'transaction') return target?.store
+  return (parsed.operation.onSuccess[0] ?? parsed.operation.onFailure[0])?.store
 }
 
 function longestPhasesOf(one: WriteTiming, other: WriteTiming): WriteTiming {

@@ -139,7 +139,7 @@ describe('trivet store', () => {
       status: 1,
       stderr: expect.stringMatching(/^store-exists: /),
     })
-    expect((await run('store', 'list')).stdout).toMatch(/^carts +0 +0 bytes +1h +100 bytes$/m)
+    expect((await run('store', 'list')).stdout).toMatch(/^carts +0 +0 bytes +1h +100 bytes +-$/m)
     expect((await run('store', 'drop', 'carts')).stdout).toBe('carts is dropped\n')
     expect(await run('store', 'drop', 'default')).toMatchObject({
       status: 1,

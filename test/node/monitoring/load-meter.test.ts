@@ -15,7 +15,7 @@ it('reports the rates and latencies of reads and writes for the last two seconds
   meter.startNextInterval()
   for (let at = 0; at < 98; at += 1) meter.recordWrite(2)
   for (let at = 0; at < 2; at += 1) meter.recordWrite(300)
-  meter.countKeysRead(256)
+  meter.countOperations({ reads: 256, writes: 100, readBytes: 0, writtenBytes: 0 })
   meter.recordReadLatency(1, 0.4)
   pass(4)
   const { reads, writes } = meter.loads

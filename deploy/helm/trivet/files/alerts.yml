@@ -97,3 +97,20 @@ groups:
           {
             summary: "{{ $labels.store }} is above 90% of its {{ $labels.quota }}: delete keys, or raise it.",
           }
+      - alert: TrivetRequestsFail
+        # The metric leaves out missing keys, failed conditions, callers' mistakes and the limits of one user.
+        # It is no ratio, because a busy application would hide the failures of a quiet one.
+        expr: sum by (job, code) (rate(trivet_failed_operations_total[2m])) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Operations keep failing with {{ $labels.code }}: run trivet status." }
+      - alert: TrivetRequestsSlow
+        expr: >-
+          sum by (job, instance) (rate(trivet_slow_requests_total[2m]))
+          > 0.05 * sum by (job, instance) (rate(trivet_timed_requests_total[2m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          {
+            summary: "Over 5% of the requests at {{ $labels.instance }} are slow: its log says where they wait.",
+          }
