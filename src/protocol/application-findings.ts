@@ -86,7 +86,9 @@ function slowFinding({ timed, slow }: RequestCounts): ReceivedFinding | undefine
     members: [],
     summary: waitText === undefined ? countText : `${countText} Most often they waited ${waitText}.`,
     steps: [
-      loadStep,
+      slow[0]?.name === 'fsync'
+        ? check('Check the disks, and look for other programs that use them.')
+        : loadStep,
       check('Search the logs of the nodes for "a request was slow". Each line says where it waited.'),
     ],
   }

@@ -62,7 +62,7 @@ export class SlowRequestLog {
   }
 
   /** Logs a request unless the rate is exceeded. The next line says how many requests were skipped. */
-  add(request: SlowRequest, now = performance.now()): void {
+  add(request: SlowRequest, now: number): void {
     if (now >= this.#windowEndsAt) {
       this.#windowEndsAt = now + windowMs
       this.#loggedTokens = []

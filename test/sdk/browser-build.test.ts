@@ -48,6 +48,7 @@ it('the SDK imports only its own files, the protocol, the tracing helper and the
     'src/protocol/levels.ts',
     'src/protocol/login.ts',
     'src/protocol/problem.ts',
+    'src/protocol/request-counts.ts',
     'src/protocol/rest.ts',
     'src/protocol/secret.ts',
     'src/protocol/settings.ts',

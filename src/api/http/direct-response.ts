@@ -357,15 +357,18 @@ export class DirectResponse {
     if (this.isTimed && bytes <= maxTimedBytes && waits?.waitedFor !== 'body')
       metrics.countTimed(waits?.waitedFor)
     if (waits === undefined) return
-    requestLog.slowRequests.add({
-      operation: `${this.message.method} ${route}`,
-      operations: contents?.operationCount ?? 1,
-      store: permit.store || contents?.store,
-      token: permit.token.name,
-      bytes,
-      ...waits,
-      request: this.requestId,
-    })
+    requestLog.slowRequests.add(
+      {
+        operation: `${this.message.method} ${route}`,
+        operations: contents?.operationCount ?? 1,
+        store: permit.store || contents?.store,
+        token: permit.token.name,
+        bytes,
+        ...waits,
+        request: this.requestId,
+      },
+      performance.now(),
+    )
   }
 
   /** Writes the log line and ends the span. */

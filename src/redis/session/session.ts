@@ -204,14 +204,17 @@ export class Session {
       bytesOf(replies)
     const waits = waitsOf(ms, writeTiming ?? {})
     if (isTimed && bytes <= maxTimedBytes) server.metrics?.timed(waits.waitedFor)
-    server.slowRequests.add({
-      operation: `Redis ${first.name}`,
-      operations: commands.length,
-      store: login.store,
-      token: tokenName,
-      bytes,
-      ...waits,
-    })
+    server.slowRequests.add(
+      {
+        operation: `Redis ${first.name}`,
+        operations: commands.length,
+        store: login.store,
+        token: tokenName,
+        bytes,
+        ...waits,
+      },
+      performance.now(),
+    )
   }
 
   #recordMetrics(
