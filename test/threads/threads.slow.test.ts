@@ -56,7 +56,9 @@ describe('client threads', () => {
     const { text } = await as('GET', '/metrics')
     expect(text).toContain('trivet_redis_command_duration_seconds_count{command="SET"} 6')
     expect(text).toContain('trivet_redis_errors_total{code="NOAUTH"} 6')
-    await eventually(async () => (await as('GET', '/v1/usage')).text.includes('{"name":"NOAUTH","count":6}'))
+    await eventually('the reports of both threads', async () =>
+      (await as('GET', '/v1/usage')).text.includes('{"name":"NOAUTH","count":6}'),
+    )
   })
 
   it('a client thread is replaced when it dies, while the node keeps running', async () => {

@@ -65,7 +65,8 @@ describe('the dashboard', () => {
     expect(asked.filter(({ url }) => url.split('#')[0]?.includes(token))).toEqual([])
     // Browsers log failed requests to the console. Expected are 401 for a revoked token, 412 for a conflict,
     // 503 without a leader, and 404 for the store `brief`, which was dropped while a page showed it.
-    const expected = /status of (401|412|503)|status of 404 .*\/stores\/brief\//
+    // The poll of the usage may time out when the quorum is lost.
+    const expected = /status of (401|412|503)|status of 504 .*\/v1\/usage|status of 404 .*\/stores\/brief\//
     expect(complaints.filter((text) => !expected.test(text))).toEqual([])
   })
 })

@@ -75,7 +75,7 @@ export function accessSteps(): void {
     await using admin = await client()
     await admin.createStore({ name: 'brief' })
     const editing = await open((await admin.mintToken({ name: 'second-admin', admin: true })).secret)
-    await editing.getByRole('heading', { name: 'Healthy' }).waitFor()
+    await editing.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
     await editing.goto(`${origin}/ui#/keys/brief//new`)
     await paste('ten minutes of typing', editing)
     await admin.dropStore('brief')

@@ -79,7 +79,7 @@ export function clusterSteps(): void {
     )
     const id = nodes.cluster.ids[at] ?? ''
     const removed = await open(token, nodes.apis[at]?.address.url)
-    await removed.getByRole('heading', { name: 'Healthy' }).waitFor()
+    await removed.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
     await page.getByRole('row', { name: id }).getByRole('button', { name: 'Remove' }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByText('3 voters will be left, and 1 of them may fail').waitFor()
@@ -127,12 +127,12 @@ export function clusterSteps(): void {
 
   it('the dashboard sets the quota of a store, and revokes a lease', async () => {
     await using admin = await client()
-    await admin.createStore({ name: 'services', history: '1h', maxKeys: 10 })
+    await admin.createStore({ name: 'services', history: '1h', maxKeys: 1 })
     await admin.store('services').set('api/1', 'up', { lease: await admin.lease('1h') })
     const dialog = page.getByRole('dialog')
     await page.getByRole('link', { name: 'Stores' }).click()
     await page
-      .getByRole('row', { name: /^services 1 of 10/ })
+      .getByRole('row', { name: /^services full 1 of 1 / })
       .getByRole('button', { name: 'Settings' })
       .click()
     await dialog.getByLabel('Max keys').fill('')
