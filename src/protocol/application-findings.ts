@@ -21,11 +21,25 @@ const waitTextByPhase: Readonly<Record<string, string>> = {
 
 const loadStep = check('See whether one token causes most of the load.', 'trivet usage --only load')
 
-/** `lastMinute` is undefined if the token may not see the load. */
+/** `unanswered` if the request for the counts timed out. Undefined without a leader, or if the token may not see them. */
+export type LastMinute = RequestCounts | 'unanswered' | undefined
+
+const logStep = check(
+  'Search the logs of the nodes for "a request was slow". Each line says where it waited.',
+)
+
+const unansweredFinding: ReceivedFinding = {
+  problem: 'requests-slow',
+  members: [],
+  summary: 'A read of the load got no answer in time, so the requests of applications may be slow too.',
+  steps: [{ ...loadStep, command: 'trivet usage --only load --timeout 1m' }, logStep],
+}
+
 export function applicationFindings(
   { nearLimits = [] }: Pick<ClusterDescription, 'nearLimits'>,
-  lastMinute: RequestCounts | undefined,
+  lastMinute: LastMinute,
 ): readonly ReceivedFinding[] {
+  if (lastMinute === 'unanswered') return [...nearLimits.map(limitFinding), unansweredFinding]
   const requestFindings =
     lastMinute === undefined ? [] : [failureFinding(lastMinute), slowFinding(lastMinute)]
   return [...nearLimits.map(limitFinding), ...requestFindings.filter((finding) => finding !== undefined)]
@@ -89,7 +103,7 @@ function slowFinding({ timed, slow }: RequestCounts): ReceivedFinding | undefine
       slow[0]?.name === 'fsync'
         ? check('Check the disks, and look for other programs that use them.')
         : loadStep,
-      check('Search the logs of the nodes for "a request was slow". Each line says where it waited.'),
+      logStep,
     ],
   }
 }

@@ -47,10 +47,12 @@ export function addClusterCommands(program: Command): void {
       })
       const bestView = bestViewOf(endpointViews)
       const clusterDescriptions = endpointViews.flatMap((view) => ('cluster' in view ? [view.cluster] : []))
-      const { lastMinute, note } =
-        options.json || quorumError !== undefined ? {} : await fetchRequestCounts(connection, endpointViews)
+      const lastMinute =
+        options.json || quorumError !== undefined
+          ? undefined
+          : await fetchRequestCounts(connection, endpointViews)
       const findingsOfApplications = applicationFindings(bestView, lastMinute)
-      const notes = [...statusNotes(bestView, endpointViews), ...(note === undefined ? [] : [note])]
+      const notes = statusNotes(bestView, endpointViews)
       const failedEndpoints = endpointViews.filter((view) => 'error' in view).map(({ endpoint }) => endpoint)
       const otherFindings = [
         ...clusterDescriptions.flatMap(({ findings = [] }) => findings),

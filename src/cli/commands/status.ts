@@ -2,10 +2,10 @@
 // prefers a node that knows a leader. Below the table it lists the nodes that disagree, and the problems that
 // the nodes have found.
 
+import type { LastMinute } from '../../protocol/application-findings.ts'
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { RequestCounts } from '../../protocol/request-counts.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/support/duration.ts'
 import { formatTable } from '../client/command.ts'
@@ -70,15 +70,14 @@ export async function checkQuorum(connection: ClusterAccess): Promise<TrivetErro
 const requestCountsWaitMs = 3000
 
 /**
- * Asks the nodes that follow the leader for the errors and slow requests of the last minute. Returns a note
- * if they give no answer, and nothing if the token may not see the counts or the nodes do not have them.
+ * Asks the nodes that follow the leader for the errors and slow requests of the last minute.
  */
 export async function fetchRequestCounts(
   connection: ClusterAccess,
   views: readonly EndpointView[],
-): Promise<{ readonly lastMinute?: RequestCounts | undefined; readonly note?: string }> {
+): Promise<LastMinute> {
   const { id, leader } = bestViewOf(views)
-  if (leader === undefined) return {}
+  if (leader === undefined) return undefined
   const endpoints = views
     .filter((view) => hasResponded(view) && view.cluster.id === id && view.cluster.leader === leader)
     .map(({ endpoint }) => endpoint)
@@ -88,12 +87,10 @@ export async function fetchRequestCounts(
     { usesIdempotencyKeysInsteadOfSession: true },
   )
   try {
-    return await client.usage({ limit: 1 })
+    return (await client.usage({ limit: 1 })).lastMinute
   } catch (error) {
     if (!(error instanceof TrivetError)) throw error
-    return error.retryable
-      ? { note: `The errors and slow requests of the last minute could not be read (${error.code}).` }
-      : {}
+    return error.retryable ? 'unanswered' : undefined
   }
 }
 

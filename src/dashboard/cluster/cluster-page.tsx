@@ -28,7 +28,7 @@ export function ClusterPage() {
         <MemberTable cluster={cluster} />
         {roots !== undefined && roots.length > 0 && <RecentChanges roots={roots} />}
       </div>
-      {lastMinute !== undefined && <ErrorTable {...lastMinute} />}
+      {typeof lastMinute === 'object' && <ErrorTable {...lastMinute} />}
       {events.length > 0 && (
         <div class="columns">
           <TimeLine samples={samples} members={memberIds} />

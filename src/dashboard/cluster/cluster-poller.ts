@@ -2,7 +2,7 @@
 // timeline show these samples. Each new sample also prompts the pages to refresh their data.
 
 import { useLayoutEffect, useState } from 'preact/hooks'
-import type { RequestCounts } from '../../protocol/request-counts.ts'
+import type { LastMinute } from '../../protocol/application-findings.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { type ClusterDescription, type MemberDescription, TrivetError } from '../../sdk/index.ts'
 import { type ClusterEvent, eventsBetween, isUnreachable } from './events.ts'
@@ -29,8 +29,8 @@ export class ClusterPoller {
   readonly events: ClusterEvent[] = []
   /** The last known cluster status. It is out of date while `unreachableSince` is set. */
   cluster: ClusterDescription | undefined
-  /** The errors and slow requests of all members. Undefined if the token may not see them, or they are unknown. */
-  lastMinute: RequestCounts | undefined
+  /** The errors and slow requests of all members. */
+  lastMinute: LastMinute
   /** When the node stopped reporting the cluster status. Undefined while the node reports it. */
   unreachableSince: number | undefined
   /**
@@ -115,11 +115,12 @@ export class ClusterPoller {
     await this.waitUntil(() => true, signal)
     while (!signal.aborted && !this.isTokenRejected) {
       const isServing = this.unreachableSince === undefined && this.cluster?.leader !== undefined
-      // A failure only hides the counts, because the status names its cause.
-      const usage = isServing
-        ? await this.#client.usage({ limit: 1, signal }).catch(() => undefined)
-        : undefined
-      this.lastMinute = usage?.lastMinute
+      try {
+        this.lastMinute = isServing ? (await this.#client.usage({ limit: 1, signal })).lastMinute : undefined
+      } catch (error) {
+        // The poll of the status reports other errors, such as a revoked token.
+        this.lastMinute = error instanceof TrivetError && error.retryable ? 'unanswered' : undefined
+      }
       await new Promise((resolve) => setTimeout(resolve, requestCountsIntervalMs))
     }
   }

@@ -1,8 +1,7 @@
 // Shows the cluster's health, with what is wrong and what to do. Each health level has its own icon and text,
 // so that it can be recognized without its colour.
 
-import { applicationFindings } from '../../protocol/application-findings.ts'
-import type { RequestCounts } from '../../protocol/request-counts.ts'
+import { applicationFindings, type LastMinute } from '../../protocol/application-findings.ts'
 import type { ClusterDescription } from '../../sdk/index.ts'
 import { formatNumber } from '../format.ts'
 import { disagreements } from './disagreements.ts'
@@ -39,7 +38,7 @@ export function HealthSummary({
 }: {
   readonly cluster: ClusterDescription
   readonly health: Health
-  readonly lastMinute: RequestCounts | undefined
+  readonly lastMinute: LastMinute
 }) {
   const { leader, term, revision } = cluster
   const problems =

@@ -1,7 +1,6 @@
 // Summarizes the cluster's health: whether it serves clients, and how many more voters may fail.
 
-import { applicationFindings } from '../../protocol/application-findings.ts'
-import type { RequestCounts } from '../../protocol/request-counts.ts'
+import { applicationFindings, type LastMinute } from '../../protocol/application-findings.ts'
 import type { ClusterDescription } from '../../sdk/index.ts'
 import { formatCount } from '../format.ts'
 import { isUnreachable } from './events.ts'
@@ -22,7 +21,7 @@ export const unknownHealth: Health = {
   detail: 'This node does not report on the cluster. The other members may still serve clients.',
 }
 
-export function healthOf(cluster: ClusterDescription, lastMinute?: RequestCounts): Health {
+export function healthOf(cluster: ClusterDescription, lastMinute?: LastMinute): Health {
   const { members, leader, findings = [] } = cluster
   const voters = members.filter(({ voter }) => voter)
   const availableVoterCount = voters.filter(
@@ -53,9 +52,10 @@ export function healthOf(cluster: ClusterDescription, lastMinute?: RequestCounts
       ? `but stop if ${voters.length === 1 ? 'it' : `one${optionalWordMore}`} fails`
       : `even if ${toleratedFailures === 1 ? `one${optionalWordMore} fails` : `${toleratedFailures}${optionalWordMore} fail`}`
   const affectsApplications = applicationFindings(cluster, lastMinute).length > 0
-  const detail = affectsApplications
-    ? `${voterCountText} Some requests may fail or be slow.`
-    : `${voterCountText} Reads and writes work, ${toleranceText}.`
+  const detail =
+    affectsApplications && availableVoterCount === voters.length
+      ? `${voterCountText} Some requests may fail or be slow.`
+      : `${voterCountText} Reads and writes work, ${toleranceText}.`
   const unreachableCount = members.filter(isUnreachable).length
   if (unreachableCount > 0)
     return { level: 'degraded', title: `${formatCount(unreachableCount, 'node')} down`, detail }

@@ -73,4 +73,5 @@ it('reports slow requests only if they are many, and a large part', () => {
   const findingCount = (count: number, timed: number) =>
     applicationFindings({}, { timed, slow: [{ name: 'fsync', count }], errors: [], failures: [] }).length
   expect([findingCount(5, 5), findingCount(50, 5000), findingCount(50, 500)]).toEqual([0, 0, 1])
+  expect(applicationFindings({}, 'unanswered')).toMatchObject([{ problem: 'requests-slow' }])
 })

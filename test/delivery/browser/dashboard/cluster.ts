@@ -196,8 +196,8 @@ export function clusterSteps(): void {
   it('the Cluster page shows one node down and the new leader after the leader is killed', async () => {
     const leader = await nodes.cluster.leader()
     await page.getByRole('link', { name: 'Cluster' }).click()
-    await page.getByRole('heading', { name: 'Healthy' }).waitFor()
-    const order = await page.getByRole('rowheader').allInnerTexts()
+    await page.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
+    const order = await page.getByRole('region', { name: 'Members' }).getByRole('rowheader').allInnerTexts()
     expect(order).toEqual(order.toSorted())
     await nodes.cluster.crash(leader)
     await page.locator('[data-problem=member-down]', { hasText: leader }).waitFor()
@@ -207,7 +207,9 @@ export function clusterSteps(): void {
     const others = nodes.cluster.ids.filter((id) => id !== leader).join('|')
     await page.getByRole('row', { name: new RegExp(`^(${others}) .* up leader`) }).waitFor()
     await page.locator('.degraded').getByRole('heading', { name: '1 node down' }).waitFor()
-    expect(await page.getByRole('rowheader').allInnerTexts()).toEqual(order)
+    expect(
+      await page.getByRole('region', { name: 'Members' }).getByRole('rowheader').allInnerTexts(),
+    ).toEqual(order)
     await eventually(async () => expect(await page.title()).toMatch(/^1 node down/))
     await checkAccessibility()
   })
