@@ -29,7 +29,7 @@ type ActiveNodeParts = {
 }
 
 type MessageRouterDependencies = NodeParts & {
-  readonly diagnosis: Pick<OwnDiagnosis, 'connected' | 'contactedBy' | 'refusedByPeer'>
+  readonly diagnosis: Pick<OwnDiagnosis, 'connected' | 'contactedBy' | 'onStatus' | 'refusedByPeer'>
   readonly isReady: () => boolean
   readonly usage: () => UsageByToken
   /** Returns the name of the current leader, as far as this node knows. */
@@ -289,6 +289,7 @@ export class MessageRouter {
         members.onStatus(from, message, hello.incarnation)
         supervisor.onStatus(from, message)
         diskMonitor.onStatus(from, message)
+        this.#deps.diagnosis.onStatus(from, message)
         return
       case 'members':
         members.onAnnouncement(from, message)

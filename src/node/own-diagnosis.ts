@@ -1,6 +1,6 @@
 // Gathers the facts for the diagnosis from the parts of a running node, and logs the resulting findings.
 
-import { resolve } from 'node:path'
+import { normalize, resolve } from 'node:path'
 import type { Finding, MemberReport } from '../protocol/diagnosis.ts'
 
 import type { Member, MemberId } from '../raft/types.ts'
@@ -9,6 +9,7 @@ import { diagnose } from './diagnosis/diagnose.ts'
 import type { BootstrapWait, DiagnosisFacts, MemberFacts } from './diagnosis/facts.ts'
 import { FindingLog } from './diagnosis/finding-log.ts'
 import { isAdmitted } from './health/cluster-view.ts'
+import { PeerProcesses } from './health/peer-processes.ts'
 import type { NodeParts } from './parts.ts'
 import type { RefusalByPeer, StatusMessage } from './transport.ts'
 
@@ -30,6 +31,9 @@ type OwnDiagnosisOptions = NodeParts & {
  * least `minMs` milliseconds.
  */
 const electionGracePeriod = { elections: 3, minMs: 3000 } as const
+
+/** Connections that keep changing prolong the grace period by at most this many periods. */
+const maxGraceExtensions = 3
 
 /**
  * How long this node remembers that a non-member has contacted it, in milliseconds. The diagnosis uses these
@@ -63,6 +67,9 @@ export class OwnDiagnosis {
    * lost its leader or gained a connection to a member.
    */
   #electionGraceStartedAt: number
+  /** The latest series of new connections that were less than a grace period apart. */
+  #connectionSeries = { firstAt: -Infinity, lastAt: -Infinity }
+  readonly #peerProcesses = new PeerProcesses()
   #hasLeader = false
   #hasHadLeader = false
 
@@ -77,12 +84,24 @@ export class OwnDiagnosis {
     return diagnose(this.#gatherFacts())
   }
 
+  /** The findings for callers without a token. They name no path, so some of their steps lack a command. */
+  get publicFindings(): readonly Finding[] {
+    const facts = this.#gatherFacts()
+    const withoutPath = <Node>(node: Node): Node => ({ ...node, data: undefined })
+    return diagnose({
+      ...facts,
+      own: withoutPath(facts.own),
+      members: facts.members.map(withoutPath),
+      nonMemberNodes: facts.nonMemberNodes.map(withoutPath),
+    }).map((finding) => ({ ...finding, summary: hideDirectory(finding.summary, this.#options.data) }))
+  }
+
   /**
    * Describes how much data this node has. `trivet recover` compares these reports to find the member with
    * the latest data.
    */
   get report(): MemberReport {
-    const { ownStatus, storage, members, self, data } = this.#options
+    const { ownStatus, storage, members, self } = this.#options
     const status = ownStatus()
     const { bootstrapState } = storage
     if (status === undefined || bootstrapState.type !== 'bootstrapped') {
@@ -91,7 +110,6 @@ export class OwnDiagnosis {
         last: { index: 0, term: 0 },
         committed: 0,
         hasState: false,
-        data: resolve(data),
       }
     }
     const ownMember = members.newestKnownMembers.find(({ peer }) => peer === self)
@@ -112,7 +130,14 @@ export class OwnDiagnosis {
 
   connected(peer: MemberId): void {
     this.#refusals.delete(peer)
-    this.restartElectionGrace()
+    const now = this.#options.clock.monotonic()
+    const firstAt = now - this.#connectionSeries.lastAt < this.#graceMs ? this.#connectionSeries.firstAt : now
+    this.#connectionSeries = { firstAt, lastAt: now }
+    if (now - firstAt < maxGraceExtensions * this.#graceMs) this.restartElectionGrace()
+  }
+
+  onStatus(peer: MemberId, { log }: StatusMessage): void {
+    if (log !== undefined) this.#peerProcesses.onStatus(peer, log, this.#options.clock.monotonic())
   }
 
   refusedByPeer(peer: MemberId, refusal: RefusalByPeer): void {
@@ -134,12 +159,17 @@ export class OwnDiagnosis {
   tick(): void {
     const now = this.#options.clock.monotonic()
     for (const [peer, { expiresAt }] of this.#refusals) if (expiresAt <= now) this.#refusals.delete(peer)
+    this.#peerProcesses.tick(now)
     const isNewPod = this.#host.type === 'kubernetes' && !this.#hasHadLeader
     this.#findingLog.update(this.findings, now, { isNewPod })
   }
 
+  get #graceMs(): number {
+    return Math.max(electionGracePeriod.minMs, electionGracePeriod.elections * this.#options.electionMs)
+  }
+
   #gatherFacts(): DiagnosisFacts {
-    const { own, data, settings, members, clock, electionMs, readinessFacts } = this.#options
+    const { own, data, settings, members, clock, readinessFacts } = this.#options
     const bootstrapWait = this.#options.bootstrapWait()
     const knownMembers = members.newestKnownMembers
     const listedMembers = settings.nodes.map((node) => ({
@@ -156,9 +186,7 @@ export class OwnDiagnosis {
       nonMemberNodes: this.#unknownNodes(diagnosedMembers),
       bootstrap: bootstrapWait,
       exclusion: members.exclusion,
-      hadTimeForElection:
-        clock.monotonic() - this.#electionGraceStartedAt >=
-        Math.max(electionGracePeriod.minMs, electionGracePeriod.elections * electionMs),
+      hadTimeForElection: clock.monotonic() - this.#electionGraceStartedAt >= this.#graceMs,
       ...readinessFacts(),
     }
   }
@@ -183,14 +211,23 @@ export class OwnDiagnosis {
       ...member,
       data: data ?? this.#host.directories?.[id],
       report: status && reportOf(member, status),
+      hasDuplicate: this.#peerProcesses.hasDuplicate(peer),
       alarms: status?.alarms,
       refusal: status === undefined ? this.#refusals.get(peer)?.refusal : undefined,
     }
   }
 }
 
+/** Takes the data directory out of a text, which may quote an error of the disk. */
+function hideDirectory(text: string, data: string): string {
+  const given = normalize(data)
+  // A relative path without a slash can also be an ordinary word, such as "data".
+  const suffix = given.includes('/') ? '' : '/'
+  return text.replaceAll(resolve(data), '<data>').replaceAll(given + suffix, `<data>${suffix}`)
+}
+
 function reportOf(member: Member | undefined, status: StatusMessage): MemberReport {
-  const { last, data, witness } = status
+  const { last, witness } = status
   // The earliest releases do not name the leader in their status, so fall back to the member's own role.
   const leader = status.leader ?? (status.role === 'leader' ? member?.id : undefined)
   return {
@@ -201,6 +238,5 @@ function reportOf(member: Member | undefined, status: StatusMessage): MemberRepo
     ...(status.aheadOfTerm !== undefined && { ahead: true }),
     ...(witness !== undefined && { witness }),
     ...(leader !== undefined && { leader }),
-    ...(data !== undefined && { data }),
   }
 }

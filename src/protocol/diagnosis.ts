@@ -16,15 +16,15 @@ export type ProblemCode =
   /** The voters run on older copies of their data, and another member has later writes. */
   | 'older-copy'
   /**
-   * Too few voters still have their data to form a quorum, even counting the voters that are down. Only
-   * `trivet recover` or a restore helps.
+   * Too few voters run on their data to form a quorum, even counting the voters that are down. Unless that
+   * data comes back, only `trivet recover` or a restore helps.
    */
   | 'quorum-lost'
   /** Too few voters are running. */
   | 'no-quorum'
   /** Enough voters are running, but this node knows no leader. */
   | 'no-leader'
-  /** None of the members in this node's data is a member of the cluster today. */
+  /** A node of the configuration file runs, and this node's data does not list it as a member. */
   | 'unknown-members'
   /** A cluster exists, and this node is not one of its members. */
   | 'not-a-member'
@@ -61,6 +61,8 @@ type StepAction =
    */
   | 'start'
   | 'stop'
+  /** Check that each member runs on its volume and its data directory. If not, restart the member on them. */
+  | 'mount'
   /** Stop all but one of the processes that have the member's key. */
   | 'stop-twin'
   /** Delete the data of the stopped member, except for its key. */
@@ -117,11 +119,19 @@ export const Finding = Type.Object(
     summary: Type.String(),
     ...planFields,
     /**
-     * The steps to follow instead if all these `members` are lost for good. Only the operator can know that.
-     * If one of these members can be started, start it and check again.
+     * The steps that can lose data or a vote. Follow them only if `steps` have not helped, and the data of all
+     * these `members` is lost for good or given up. Only the operator can know that.
      */
     ifLost: Type.Optional(
-      Type.Object({ members: Type.Array(Type.String()), ...planFields }, { title: 'DiagnosisIfLost' }),
+      Type.Object(
+        {
+          members: Type.Array(Type.String()),
+          /** Completes "Only if", where the condition is not simply that the members are lost for good. */
+          condition: Type.Optional(Type.String()),
+          ...planFields,
+        },
+        { title: 'DiagnosisIfLost' },
+      ),
     ),
   },
   { title: 'Finding', description: 'What is wrong, whether data is at risk, and what to do' },
@@ -191,7 +201,7 @@ export function findingText({ summary, dataAtRisk, steps, ifLost }: ReceivedFind
     '  Do this first:',
     ...mainPlanLines.map((line) => `  ${line}`),
     '',
-    `  ${ifLostText(ifLost.members)}`,
+    `  ${ifLostText(ifLost)}`,
     ...planLines(ifLost.dataAtRisk, ifLost.steps).map((line) => `  ${line}`),
   ].join('\n')
 }
@@ -204,7 +214,8 @@ export function findingLine(finding: Finding): string {
 }
 
 /** Introduces the steps of `Finding.ifLost`. */
-export function ifLostText(members: readonly string[]): string {
+export function ifLostText({ members, condition }: NonNullable<ReceivedFinding['ifLost']>): string {
+  if (condition !== undefined) return `Only if ${condition}:`
   return `Only if ${joinNames(members)} ${members.length === 1 ? 'is' : 'are'} lost for good:`
 }
 

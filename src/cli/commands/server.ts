@@ -1,5 +1,6 @@
 // The commands that run nodes. Each loads its code only when it runs, so that the other commands start fast.
 
+import { dirname } from 'node:path'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
@@ -204,8 +205,10 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
     .option('--data <directory>', "the node's data directory (default: TRIVET_DATA, else ./data)")
     .addHelpText('after', helpExample('keygen --data /var/lib/trivet'))
     .action(async (flags: { readonly data?: string }) => {
-      const { loadPeerKey } = await import('../../node/libp2p/peer-key.ts')
+      const { becomeUserOfData } = await import('../server/data-owner.ts')
+      const { loadPeerKey, peerKeyPath } = await import('../../node/libp2p/peer-key.ts')
       const data = flags.data ?? environmentVariable('TRIVET_DATA') ?? defaultDataDirectory
+      becomeUserOfData(data, [peerKeyPath(data), data, dirname(data)])
       process.stdout.write(`${(await loadPeerKey(data)).peer}\n`)
     })
 

@@ -16,8 +16,6 @@ export type LaunchRecord = {
 
 type LaunchDetails = {
   readonly config: ClusterConfig
-  /** Whether the configuration came from a regular file, and not from a pipe. */
-  readonly isConfigRegularFile: boolean
   /** Whether the data directory is the one that the configuration file names. */
   readonly usesConfiguredDataDirectory: boolean
   readonly statefulSet: string | undefined
@@ -25,7 +23,6 @@ type LaunchDetails = {
 
 export function launchRecordOf({
   config,
-  isConfigRegularFile,
   usesConfiguredDataDirectory,
   statefulSet,
 }: LaunchDetails): LaunchRecord {
@@ -36,7 +33,6 @@ export function launchRecordOf({
   return {
     host: {
       type: statefulSet !== undefined ? 'kubernetes' : isSystemdService ? 'systemd' : 'shell',
-      config: isConfigRegularFile ? resolve(config.path) : undefined,
       directories: usesConfiguredDataDirectory ? dataDirectoryByNode : undefined,
     },
     nodes: config.nodes.map(({ id, http }) => ({ id, http })),

@@ -21,6 +21,7 @@ import { openLevel } from '../../store/apply/open.ts'
 import { realDisk } from '../../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../store/leveldb/level-files.ts'
 import { probeReadiness } from '../readiness-probe.ts'
+import { becomeUserOfData } from './data-owner.ts'
 import { type LaunchRecord, readLaunchRecord } from './launch-record.ts'
 import { nodePidPath, withPidInLockError } from './pid-file.ts'
 import { describeSalvage } from './recover-losses.ts'
@@ -35,6 +36,7 @@ const probeTimeoutMs = 5000
  * was changed. Rejects with a message for the user.
  */
 export async function recoverNode({ data, force, salvage }: RecoverOptions): Promise<number> {
+  becomeUserOfData(data, [peerKeyPath(data)])
   const recoveryOptions = await recoveryOptionsOf(data)
   const inspection = await withPidInLockError(data, nodePidPath(data), () =>
     inspectStoppedNode(recoveryOptions, { salvage }),

@@ -12,7 +12,7 @@ export function FindingItem({ finding }: { readonly finding: ReceivedFinding }) 
       <RepairPlan {...finding} />
       {ifLost !== undefined && (
         <details>
-          <summary>{ifLostText(ifLost.members)}</summary>
+          <summary>{ifLostText(ifLost)}</summary>
           <RepairPlan {...ifLost} />
         </details>
       )}

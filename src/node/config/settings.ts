@@ -29,8 +29,6 @@ export type NodeAddress = {
 /** How the operator runs the nodes, so that the diagnosis can suggest commands that work there. */
 export type HostEnvironment = {
   readonly type: 'shell' | 'systemd' | 'kubernetes'
-  /** The absolute path of the configuration file, if a later start can read it again. */
-  readonly config?: string | undefined
   /** The data directory of each node by its id, if the configuration file determines the directories. */
   readonly directories?: Readonly<Record<string, string>> | undefined
 }

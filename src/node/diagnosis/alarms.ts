@@ -1,10 +1,10 @@
 // Turns a member's alarm into a finding, which is a problem code with advice for the operator. Alarms are
 // matched by their text, because released nodes send only text.
 
-import type { Finding } from '../../protocol/diagnosis.ts'
+import type { SafeFinding } from './safe-finding.ts'
 import { checkStep, waitStep } from './steps.ts'
 
-type AlarmRule = Pick<Finding, 'problem' | 'dataAtRisk'> & {
+type AlarmRule = Pick<SafeFinding, 'problem' | 'dataAtRisk'> & {
   readonly alarm: RegExp
   /** The advice for the operator; undefined if the member recovers by itself. */
   readonly advice?: string
@@ -39,7 +39,7 @@ const alarmRules: readonly AlarmRule[] = [
   { alarm: /repair|snapshot|corrupt|damaged|being checked|replay/, problem: 'repairing' },
 ]
 
-export function alarmFinding(id: string, alarm: string): Finding {
+export function alarmFinding(id: string, alarm: string): SafeFinding {
   const fallbackRule: Omit<AlarmRule, 'alarm'> = { problem: 'alarm', advice: `Read the log of ${id}.` }
   const { problem, dataAtRisk, advice } = alarmRules.find((rule) => rule.alarm.test(alarm)) ?? fallbackRule
   return {

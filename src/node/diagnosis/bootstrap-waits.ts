@@ -1,13 +1,15 @@
 // Explains to the operator why a node is still waiting to bootstrap or join a cluster, and what to do.
 
-import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
+import { joinNames, type Step } from '../../protocol/diagnosis.ts'
 import type { HostEnvironment } from '../config/settings.ts'
 import type { BootstrapWait, DiagnosisFacts, NodeFacts } from './facts.ts'
 import { noQuorumFinding } from './no-leader.ts'
+import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
 import {
   addOrReplaceMemberStep,
   checkStep,
   emptyDirectoryStep,
+  mountStep,
   replaceMemberSteps,
   startOrReconnectSteps,
   startSteps,
@@ -21,12 +23,18 @@ import {
  */
 type BootstrapFacts = Pick<DiagnosisFacts, 'own' | 'host' | 'members'>
 
-export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: BootstrapWait): Finding {
+export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: BootstrapWait): SafeFinding {
   const { own, host, members } = facts
   const { id } = own
   const nodeNames = 'nodes' in bootstrapWait ? joinNames(bootstrapWait.nodes) : ''
-  const finding = (problem: Finding['problem'], summary: string, steps: readonly Step[]): Finding => {
-    return { problem, members: [id], summary, steps }
+  const finding = (
+    problem: SafeFinding['problem'],
+    summary: string,
+    steps: readonly HarmlessStep[],
+    stepsIfLost?: readonly Step[],
+  ): SafeFinding => {
+    const ifLost = stepsIfLost && { ...ifLaterDataIsLost([id]), steps: stepsIfLost }
+    return { problem, members: [id], summary, steps, ...(ifLost && { ifLost }) }
   }
   switch (bootstrapWait.type) {
     case 'starting':
@@ -66,26 +74,32 @@ export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: Bootstrap
           ),
           ...joinSteps(host, own),
         ],
+        [takeOverStep(host, own)],
       )
     case 'not-member':
-      return finding('not-a-member', `${id} is empty, and is not a member of the cluster of ${nodeNames}.`, [
-        ...joinSteps(host, own),
-        ...(bootstrapWait.doNodesHaveCluster
-          ? []
-          : [
-              checkStep(
-                bootstrapWait.nodes,
-                `If ${nodeNames} is new too, correct the peer of ${id} in its cluster.yml.`,
-              ),
-            ]),
-      ])
+      return finding(
+        'not-a-member',
+        `${id} is empty, and is not a member of the cluster of ${nodeNames}.`,
+        [
+          ...joinSteps(host, own),
+          ...(bootstrapWait.doNodesHaveCluster
+            ? []
+            : [
+                checkStep(
+                  bootstrapWait.nodes,
+                  `If ${nodeNames} is new too, correct the peer of ${id} in its cluster.yml.`,
+                ),
+              ]),
+        ],
+        [takeOverStep(host, own)],
+      )
     case 'empty-voter':
       return finding(
         'not-a-member',
         `${id} is empty, but it is a voter that may have voted before, so it does not join the cluster.`,
+        [mountStep([id])],
         [
           ...stopSteps(host, [own]),
-          checkStep([id], `If the data of ${id} still exists, put it back instead of the next step.`),
           ...replaceMemberSteps(host, own).map((step) => withNoQuorumAdvice(step, own)),
         ],
       )
@@ -117,6 +131,7 @@ export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: Bootstrap
       return finding(
         'bootstrap-failed',
         `${id} lost its disk during the bootstrap, before any write was taken.`,
+        [mountStep([id])],
         [
           ...stopSteps(host, members),
           ...members.map((member) => emptyDirectoryStep(host, member)),
@@ -145,30 +160,36 @@ export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: Bootstrap
  * Builds the message for a node that has found its disk empty although its cluster exists. Such a node
  * replaces its initial key by a random key, and stops. `own` has the peer id of the new key.
  */
-export function initialKeyReplacedFinding(host: HostEnvironment, own: NodeFacts): Finding {
+export function initialKeyReplacedFinding(host: HostEnvironment, own: NodeFacts): SafeFinding {
   return {
     problem: 'not-a-member',
     members: [own.id],
     summary: `The data directory of ${own.id} is empty, but there is a cluster already, so ${own.id} has a new key from now on.`,
     steps: [...(host.type === 'kubernetes' ? [] : startSteps(host, [own])), ...joinSteps(host, own)],
+    ifLost: { ...ifLaterDataIsLost([own.id]), steps: [takeOverStep(host, own)] },
   }
 }
 
 /**
- * Returns the steps by which an operator brings an empty node into the cluster. They cover both adding and
- * replacing a member, because the node cannot know whether a member of its name exists.
+ * Returns the harmless steps that bring an empty node into the cluster. The node cannot know whether it is
+ * new, or a member without its volume.
  */
-function joinSteps(host: HostEnvironment, own: NodeFacts): Step[] {
-  const openingWords = `If trivet status lists ${own.id}, replace that member`
+function joinSteps(host: HostEnvironment, own: NodeFacts): HarmlessStep[] {
   return [
-    withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords }), own),
+    mountStep([own.id]),
     host.type === 'kubernetes'
-      ? waitStep('Otherwise wait, because a new pod adds itself.')
+      ? waitStep(`If trivet status does not list ${own.id}, wait, because a new pod adds itself.`)
       : addOrReplaceMemberStep(host, own, {
           action: 'add',
-          openingWords: `Otherwise add ${own.id} (a read replica needs --read-only)`,
+          openingWords: `If trivet status does not list ${own.id}, add it (a read replica needs --read-only)`,
         }),
   ]
+}
+
+/** Returns the step by which an empty node takes the place of the member that has its name. */
+function takeOverStep(host: HostEnvironment, own: NodeFacts): Step {
+  const openingWords = `If trivet status lists ${own.id}, replace that member`
+  return withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords }), own)
 }
 
 /**
@@ -181,16 +202,19 @@ function withNoQuorumAdvice(step: Step, { id }: NodeFacts): Step {
   return { ...step, text: `${step.text} ${note}` }
 }
 
-function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonly string[]): Finding {
+function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonly string[]): SafeFinding {
   const flags = ids.map((id) => `--found-without ${id}`).join(' ')
-  const finding: Finding = {
+  const finding: SafeFinding = {
     problem: 'bootstrapping',
     members: [own.id],
     summary: `${own.id} has no data, and is waiting for ${joinNames(ids)}: a cluster is bootstrapped only when all its nodes say that they are empty.`,
-    steps: startOrReconnectSteps(
-      host,
-      members.filter(({ id }) => ids.includes(id)),
-    ),
+    steps: [
+      ...startOrReconnectSteps(
+        host,
+        members.filter(({ id }) => ids.includes(id)),
+      ),
+      mountStep([own.id]),
+    ],
   }
   // Outside Kubernetes, also explain how to bootstrap without nodes that are lost for good. Kubernetes needs
   // no such advice, because it restarts the pods of the absent nodes.
@@ -215,7 +239,7 @@ function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonl
 function lostLogFinding(
   facts: BootstrapFacts,
   bootstrapWait: Extract<BootstrapWait, { type: 'lost-log' }>,
-): Finding {
+): SafeFinding {
   const { own, members } = facts
   const summary = `${own.id} has lost its log, and waits for a member to name its cluster. ${bootstrapWait.why}`
   if (bootstrapWait.nodesWithoutLog === undefined) {

@@ -1,19 +1,22 @@
 // The diagnosis: a pure function that says what is wrong with a node and its cluster, whether data is at
 // risk, and what to do.
 
-import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
+import { joinNames } from '../../protocol/diagnosis.ts'
 import { alarmFinding, withFullStop } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
 import { type DiagnosisFacts, type Exclusion, idsOf, type MemberFacts } from './facts.ts'
 import { diagnoseNoLeader, memberAheadOfLeaderFinding } from './no-leader.ts'
 import { isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
+import { ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
 import {
   checkStep,
   emptyDirectoryStep,
+  mountStep,
   replaceMemberSteps,
   startOrReconnectSteps,
   startSteps,
   stopSteps,
+  stopTwinStep,
   waitStep,
 } from './steps.ts'
 
@@ -21,13 +24,17 @@ import {
  * Returns the findings, the most severe first; empty if all is well. If the node cannot serve, the first
  * finding says why.
  */
-export function diagnose(facts: DiagnosisFacts): readonly Finding[] {
+export function diagnose(facts: DiagnosisFacts): readonly SafeFinding[] {
   const { own, members, bootstrap, exclusion, leader, repairReason } = facts
   if (bootstrap !== undefined) return [bootstrapFinding(facts, bootstrap)]
   if (exclusion !== undefined) return [exclusionFinding(facts, exclusion)]
   const alarms = members.flatMap(({ id, alarms = [] }) =>
     alarms.filter((alarm) => id !== own.id || alarm !== repairReason).map((alarm) => alarmFinding(id, alarm)),
   )
+  // Advise nothing else while two processes share a key, because their reports make intact members look like
+  // older copies.
+  const duplicatedMembers = members.filter(({ hasDuplicate }) => hasDuplicate)
+  if (duplicatedMembers.length > 0) return [...duplicatedMembers.map(duplicatedMemberFinding), ...alarms]
   // Without a leader, add no finding for each unavailable member, because the finding about the missing
   // leader already names them.
   if (leader === undefined) {
@@ -53,7 +60,16 @@ export function diagnose(facts: DiagnosisFacts): readonly Finding[] {
   ]
 }
 
-function ownFindings(facts: DiagnosisFacts): Finding[] {
+function duplicatedMemberFinding({ id }: MemberFacts): SafeFinding {
+  return {
+    problem: 'twin',
+    members: [id],
+    summary: `Two processes have taken turns in connecting with the key of ${id}.`,
+    steps: [stopTwinStep(id)],
+  }
+}
+
+function ownFindings(facts: DiagnosisFacts): SafeFinding[] {
   const { own, isAdmitted, repairReason, snapshotProgress, hasCaughtUp } = facts
   if (!isAdmitted) return [notAdmittedFinding(own.id, snapshotProgress)]
   if (repairReason !== undefined) return [repairFinding(facts, repairReason)]
@@ -72,7 +88,7 @@ function snapshotProgressSuffix(snapshotProgress: string | undefined): string {
   return snapshotProgress === undefined ? '.' : `: ${withFullStop(snapshotProgress)}`
 }
 
-function notAdmittedFinding(id: string, snapshotProgress?: string): Finding {
+function notAdmittedFinding(id: string, snapshotProgress?: string): SafeFinding {
   return {
     problem: 'not-admitted',
     members: [id],
@@ -81,7 +97,7 @@ function notAdmittedFinding(id: string, snapshotProgress?: string): Finding {
   }
 }
 
-function repairFinding({ own, host, members }: DiagnosisFacts, why: string): Finding {
+function repairFinding({ own, host, members }: DiagnosisFacts, why: string): SafeFinding {
   const commonFields = { problem: 'repairing', members: [own.id] } as const
   const summary = `${own.id} does not serve: ${withFullStop(why)}`
   const reachableMembers = members.filter(isMemberReachable)
@@ -99,7 +115,14 @@ function repairFinding({ own, host, members }: DiagnosisFacts, why: string): Fin
     ...commonFields,
     summary: `${summary} No member that answers has an intact state to send.`,
   }
-  if (downMembers.length === 0) return { ...noSnapshotSourceFinding, ...salvageAdvice }
+  if (downMembers.length === 0) {
+    const ids = idsOf(members)
+    return {
+      ...noSnapshotSourceFinding,
+      steps: [mountStep(ids)],
+      ifLost: { ...ifLaterDataIsLost(ids), ...salvageAdvice },
+    }
+  }
   return {
     ...noSnapshotSourceFinding,
     steps: startOrReconnectSteps(host, downMembers),
@@ -107,7 +130,7 @@ function repairFinding({ own, host, members }: DiagnosisFacts, why: string): Fin
   }
 }
 
-function memberDownFinding({ host, members, leader }: DiagnosisFacts, member: MemberFacts): Finding {
+function memberDownFinding({ host, members, leader }: DiagnosisFacts, member: MemberFacts): SafeFinding {
   const leaderFacts = members.find(({ id }) => id === leader)
   return {
     problem: 'member-down',
@@ -118,7 +141,7 @@ function memberDownFinding({ host, members, leader }: DiagnosisFacts, member: Me
   }
 }
 
-function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exclusion): Finding {
+function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exclusion): SafeFinding {
   const commonFields = { members: [own.id] }
   switch (exclusion.type) {
     case 'removed':
@@ -146,7 +169,7 @@ function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exc
           ? [
               checkStep(
                 [claimingMemberId],
-                `Otherwise follow "Recover a lost quorum" in docs/kubernetes.md, with ${claimingMemberId} as the survivor.`,
+                `Follow "Recover a lost quorum" in docs/kubernetes.md, with ${claimingMemberId} as the survivor.`,
               ),
             ]
           : [
@@ -162,14 +185,19 @@ function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exc
         ...commonFields,
         problem: 'second-cluster',
         summary: `${own.id} has bootstrapped a second cluster, while ${claimingMemberId} has it as a member of cluster ${clusterId}, so it serves no more.`,
-        dataAtRisk: `You can keep only one cluster. These steps keep that of ${claimingMemberId}, and lose what was written to ${memberNames} since the bootstrap.`,
         steps: [
           checkStep(
             [claimingMemberId],
             `If ${claimingMemberId} is a leftover whose data you do not want, stop it and do nothing else. ${own.id} serves again after two minutes.`,
           ),
-          ...rejoinSteps,
+          mountStep(idsOf(members)),
         ],
+        ifLost: {
+          members: idsOf(members),
+          condition: `you give up the second cluster, and no volume has the earlier data of ${memberNames}`,
+          dataAtRisk: `You can keep only one cluster. These steps keep that of ${claimingMemberId}, and lose what was written to ${memberNames} since the bootstrap.`,
+          steps: rejoinSteps,
+        },
       }
     }
     default:

@@ -60,6 +60,8 @@ export type MemberFacts = NodeFacts & {
    * How much data the member has. Undefined while the member is down or unreachable, or refuses this node.
    */
   readonly report?: MemberReport | undefined
+  /** True if two processes take turns in connecting with the member's key. */
+  readonly hasDuplicate?: boolean
   readonly alarms?: readonly string[] | undefined
   /**
    * Why the member refuses this node. `serves` is true if the member reports that it is ready for clients.

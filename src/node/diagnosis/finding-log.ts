@@ -87,17 +87,18 @@ function logDelayMs(problem: Finding['problem'], { isNewPod }: { readonly isNewP
 
 /**
  * Formats a finding as a log line. The line points to `trivet status` instead of listing many steps. It also
- * does so instead of advising `trivet recover`, because that advice may be out of date when an operator reads
- * the log.
+ * does so instead of listing harmful steps, because those may be out of date when an operator reads the log.
  */
 function logLine({ ifLost, ...finding }: Finding): string {
+  // Only an empty node knows the command that lets it replace a member, and a pod shows that in its log.
+  if (finding.problem === 'not-a-member' && ifLost !== undefined) return findingLine({ ...finding, ifLost })
   const { steps } = finding
   const statusHint = 'run trivet status with this node as an endpoint.'
-  if (steps.length > maxLoggedSteps || steps.some(({ action }) => action === 'recover')) {
+  if (steps.length > maxLoggedSteps) {
     return `${findingLine({ ...finding, steps: [] })} For the current steps, ${statusHint}`
   }
   const line = findingLine(finding)
-  return ifLost === undefined ? line : `${line} If that cannot be done, ${statusHint}`
+  return ifLost === undefined ? line : `${line} If that does not help, ${statusHint}`
 }
 
 /**

@@ -1,14 +1,16 @@
 // Finds out why a node knows no leader. It advises `trivet recover` only if neither waiting nor starting a
 // member can restore a quorum.
 
-import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
+import { joinNames } from '../../protocol/diagnosis.ts'
 import { majority } from '../../raft/quorum.ts'
 import { type DiagnosisFacts, idsOf, type MemberFacts } from './facts.ts'
 import { canVote, isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
+import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
 import {
   addOrReplaceMemberStep,
   checkStep,
   emptyAndRestartSteps,
+  mountStep,
   startOrReconnectSteps,
   startRestoredStep,
   startSteps,
@@ -24,21 +26,24 @@ type QuorumFacts = Pick<DiagnosisFacts, 'own' | 'host' | 'members' | 'nonMemberN
   readonly isStopped?: boolean
 }
 
-export function diagnoseNoLeader(facts: DiagnosisFacts): Finding {
+export function diagnoseNoLeader(facts: DiagnosisFacts): SafeFinding {
   const { members, hadTimeForElection } = facts
   if (!hadTimeForElection)
     return noLeaderFinding('No leader is known yet.', [waitStep('Wait a few seconds for an election.')])
   const memberWithLeader = members.find(({ report }) => report?.leader !== undefined)
   const leader = memberWithLeader?.report?.leader
   const ownMember = members.find(({ id }) => id === facts.own.id)
-  if (leader !== undefined && ownMember?.report?.ahead)
+  if (leader !== undefined && leader !== facts.own.id && ownMember?.report?.ahead)
     return memberAheadOfLeaderFinding(facts, ownMember, leader)
   if (memberWithLeader !== undefined) return cutOffFromLeaderFinding(facts, memberWithLeader)
   const refusingMember = members.find(({ refusal }) => refusal?.serves === true)
   if (refusingMember !== undefined) return clusterRunsWithoutNodeFinding(facts, refusingMember)
   const refusedIds = idsOf(facts.nonMemberNodes.filter(({ wasRefused }) => wasRefused))
-  if (refusedIds.length > 0 && facts.isAdmitted) return unknownMembersFinding(facts, refusedIds)
-  if (members.filter(canVote).length < quorumOf(members)) return noQuorumFinding(facts)
+  if (members.filter(canVote).length < quorumOf(members)) {
+    return refusedIds.length > 0 && facts.isAdmitted
+      ? unknownMembersFinding(facts, refusedIds)
+      : noQuorumFinding(facts)
+  }
   return noLeaderFinding('Enough voters run, but they have elected no leader.', [
     waitStep('Wait for an election.'),
     checkStep(
@@ -53,7 +58,7 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 }
 
 /** Describes a missing quorum: too few voters are running and able to vote. */
-export function noQuorumFinding(facts: QuorumFacts): Finding {
+export function noQuorumFinding(facts: QuorumFacts): SafeFinding {
   const { own, host, members, nonMemberNodes, isStopped } = facts
   // A node that runs on a restored copy of its data may not know members that joined after the copy was made.
   // So the other nodes of the configuration file count as members that are down.
@@ -77,21 +82,27 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
       ? 'older-copy'
       : 'quorum-lost'
   const summary = [describeMissingVotes(members, unadmittedVoters), ...describeRefusals(members)]
-  if (downMembers.length === 0 && recoverySource !== undefined && recovery !== undefined) {
-    summary.push(
-      `Waiting does not help. The way out is trivet recover on ${recoverySource.id}, which has the latest data.`,
-    )
-    return { problem, members: idsOf(unadmittedVoters), summary: summary.join(' '), ...recovery }
+  if (downMembers.length === 0 && recovery !== undefined) {
+    const ids = idsOf(unadmittedVoters.length > 0 ? unadmittedVoters : members)
+    return {
+      problem,
+      members: idsOf(unadmittedVoters),
+      summary: [...summary, 'Waiting does not help.'].join(' '),
+      steps: [mountStep(ids)],
+      ifLost: { ...ifLaterDataIsLost(ids), ...recovery },
+    }
   }
   summary.push(...adviseStartingDownMembers(downMembers))
   if (!canElectOnceAllVotersRun)
-    summary.push('A recovery will be needed, and the status names the member to recover from.')
+    summary.push('Unless the missing data comes back, a recovery will be needed.')
+  const lostMembers = [...downMembers, ...unadmittedVoters.filter((voter) => voter !== recoverySource)]
   return {
     problem,
     members: idsOf(canElectOnceAllVotersRun ? downMembers : unadmittedVoters),
     summary: summary.join(' '),
     steps: [
       ...startOrReconnectSteps(host, downMembers),
+      ...(unadmittedVoters.length === 0 ? [] : [mountStep(idsOf(unadmittedVoters))]),
       ...(isStopped
         ? startSteps(
             host,
@@ -101,7 +112,7 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
         : []),
       ...(nonMemberNodes.length === 0 ? [] : [checkUnknownNodesStep(own.id, idsOf(nonMemberNodes))]),
     ],
-    ...(recovery && { ifLost: { members: idsOf(downMembers), ...recovery } }),
+    ...(recovery && { ifLost: { members: idsOf(lostMembers), ...recovery } }),
   }
 }
 
@@ -116,22 +127,31 @@ function adviseStartingDownMembers(downMembers: readonly Pick<MemberFacts, 'id' 
   return [`First start ${joinNames(ids)}: ${pronoun} may have the latest data. Then run trivet status again.`]
 }
 
-function checkUnknownNodesStep(id: string, nonMemberIds: readonly string[]): Step {
+function checkUnknownNodesStep(id: string, nonMemberIds: readonly string[]): HarmlessStep {
   const text = `The data of ${id} does not know ${joinNames(nonMemberIds)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
   return checkStep(nonMemberIds, text)
 }
 
 /**
- * Describes the problem that this node runs on old data, and so refuses connections from members that joined
- * later. The advice is to restart with `--restored`, which makes the node accept all nodes of its
- * configuration file.
+ * Describes a missing quorum while this node refuses nodes of its configuration file. It cannot know whether
+ * they were removed, or have joined after its data was written. `--restored` lets them in, but costs this
+ * node's vote, so it is safe only if they have a leader without that vote.
  */
-function unknownMembersFinding({ own, host }: DiagnosisFacts, refusedIds: readonly string[]): Finding {
+function unknownMembersFinding(facts: DiagnosisFacts, refusedIds: readonly string[]): SafeFinding {
+  const { own, host } = facts
+  const names = joinNames(refusedIds)
+  const { summary, steps } = noQuorumFinding({ ...facts, nonMemberNodes: [] })
+  const advice = `If you have removed or replaced ${names}, take that entry out of cluster.yml, and restart ${own.id}. Otherwise run trivet status at ${names}.`
   return {
     problem: 'unknown-members',
     members: [own.id],
-    summary: `The data of ${own.id} is an old copy or out of date: it is from before ${joinNames(refusedIds)} joined. So ${own.id} refuses their connections.`,
-    steps: [...stopSteps(host, [own]), startRestoredStep(host, own)],
+    summary: `${own.id} refuses ${names} of cluster.yml, because its data lists no such member. By that data: ${summary}`,
+    steps: [...steps, checkStep(refusedIds, advice)],
+    ifLost: {
+      members: [own.id],
+      condition: `trivet status at ${names} names a leader, and lists ${own.id} as a member`,
+      steps: [...stopSteps(host, [own]), startRestoredStep(host, own)],
+    },
   }
 }
 
@@ -144,7 +164,7 @@ export function memberAheadOfLeaderFinding(
   { host }: DiagnosisFacts,
   member: MemberFacts,
   leader: string,
-): Finding {
+): SafeFinding {
   if (member.report?.admitted === false) return restoredMemberAheadOfLeaderFinding(host, member, leader)
   const { id } = member
   const keepDataAdvice = `To keep the later writes instead, stop all nodes, and run trivet recover on ${id}, which lists the further steps. Otherwise go on.`
@@ -152,8 +172,13 @@ export function memberAheadOfLeaderFinding(
     problem: 'older-copy',
     members: [id],
     summary: `The leader ${leader} runs on an older copy of its data: ${id} has later writes that the leader lacks, and does not follow it.`,
-    dataAtRisk: `Emptying ${id} loses those later writes. A recovery from ${id} loses the writes that ${leader} accepted while it ran on the copy.`,
-    steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    steps: forkedDataSteps([leader, id]),
+    ifLost: {
+      members: [id],
+      condition: `you give up the writes of either ${id} or ${leader}`,
+      dataAtRisk: `Emptying ${id} loses those later writes. A recovery from ${id} loses the writes that ${leader} accepted while it ran on the copy.`,
+      steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    },
   }
 }
 
@@ -166,16 +191,25 @@ function restoredMemberAheadOfLeaderFinding(
   host: DiagnosisFacts['host'],
   member: MemberFacts,
   leader: string,
-): Finding {
+): SafeFinding {
   const { id } = member
   const keepDataAdvice = `Only if ${leader} was put back from a copy too, ${id} may have the later writes. To keep those, stop all nodes, and run trivet recover on ${id}. Otherwise go on.`
   return {
     problem: 'older-copy',
     members: [id],
     summary: `${id} runs on a copy of its data. It has entries that the leader ${leader} lacks, and does not follow it.`,
-    dataAtRisk: `Emptying ${id} loses the writes that only ${id} has. A recovery from ${id} loses all writes that it lacks.`,
-    steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    steps: forkedDataSteps([leader, id]),
+    ifLost: {
+      members: [id],
+      condition: `you give up the writes of either ${id} or ${leader}`,
+      dataAtRisk: `Emptying ${id} loses the writes that only ${id} has. A recovery from ${id} loses all writes that it lacks.`,
+      steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    },
   }
+}
+
+function forkedDataSteps(ids: readonly string[]): HarmlessStep[] {
+  return [mountStep(ids), checkStep(ids, 'Check that no member runs twice, for example on a cloned machine.')]
 }
 
 function runsOnOlderCopy(members: readonly MemberFacts[]): boolean {
@@ -223,14 +257,14 @@ function describeRefusals(members: readonly MemberFacts[]): string[] {
   })
 }
 
-function noLeaderFinding(summary: string, steps: Finding['steps']): Finding {
+function noLeaderFinding(summary: string, steps: SafeFinding['steps']): SafeFinding {
   return { problem: 'no-leader', members: [], summary, steps }
 }
 
 function cutOffFromLeaderFinding(
   { own, host, members }: DiagnosisFacts,
   memberWithLeader: MemberFacts,
-): Finding {
+): SafeFinding {
   const leader = memberWithLeader.report?.leader
   const unreachableLeaders = members.filter((member) => member.id === leader && !isMemberReachable(member))
   return noLeaderFinding(
@@ -244,7 +278,7 @@ function cutOffFromLeaderFinding(
 function clusterRunsWithoutNodeFinding(
   { own, host, members }: DiagnosisFacts,
   refusingMember: MemberFacts,
-): Finding {
+): SafeFinding {
   const node = members.find(({ id }) => id === own.id) ?? own
   const isInOtherCluster = refusingMember.refusal?.isOtherCluster === true
   const addSteps = isInOtherCluster
@@ -254,13 +288,21 @@ function clusterRunsWithoutNodeFinding(
     problem: 'left-behind',
     members: [own.id],
     summary: `${refusingMember.id} serves a cluster without the data of ${own.id}: ${isInOtherCluster ? 'that cluster was recovered or bootstrapped again' : `${own.id} was removed, or the cluster was recovered from another member`}.`,
-    dataAtRisk: `Writes that only ${own.id} has are lost.`,
     steps: [
-      checkStep(
-        [refusingMember.id],
-        `To keep the data of ${own.id} instead, stop all nodes, and run trivet recover on ${own.id}. Otherwise go on.`,
-      ),
-      ...emptyAndRestartSteps(host, node, addSteps),
+      checkStep([own.id], `If you have removed ${own.id} on purpose, stop it and do nothing else.`),
+      mountStep([own.id, refusingMember.id]),
     ],
+    ifLost: {
+      members: [own.id],
+      condition: `you give up the data of either ${own.id} or ${refusingMember.id}`,
+      dataAtRisk: `Writes that only ${own.id} has are lost.`,
+      steps: [
+        checkStep(
+          [refusingMember.id],
+          `To keep the data of ${own.id} instead, stop all nodes, and run trivet recover on ${own.id}. Otherwise go on.`,
+        ),
+        ...emptyAndRestartSteps(host, node, addSteps),
+      ],
+    },
   }
 }

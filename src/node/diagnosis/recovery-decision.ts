@@ -1,7 +1,7 @@
 // Decides whether `trivet recover` may start a new cluster from a stopped node, based on the responses of the
 // other nodes.
 
-import { type Finding, joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
+import { joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
 import type { HostEnvironment } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
@@ -14,7 +14,8 @@ import {
   type ReachableMember,
   rejoinStepsAfterRecovery,
 } from './recovery-steps.ts'
-import { checkStep, emptyAndRestartSteps, startSteps, stopSteps } from './steps.ts'
+import { ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
+import { checkStep, emptyAndRestartSteps, mountStep, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
 export type ReadinessResponse = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
@@ -39,12 +40,12 @@ export type RecoveryFacts = {
 
 export type RecoveryDecision =
   /** The recovery is refused, even with `--force`. The finding says what to do instead. */
-  | { readonly type: 'refused'; readonly finding: Finding }
+  | { readonly type: 'refused'; readonly finding: SafeFinding }
   /**
    * The recovery may run if the operator passes `--force`. `finding` is the advice to print without that
    * flag. `nextSteps` are the steps to take after the recovery.
    */
-  | { readonly type: 'allowed'; readonly finding: Finding; readonly nextSteps: readonly Step[] }
+  | { readonly type: 'allowed'; readonly finding: SafeFinding; readonly nextSteps: readonly Step[] }
 
 /**
  * Nodes of release 0.4.0 or earlier send no report about their data. This report is used instead: it assumes
@@ -89,14 +90,18 @@ function recoveryAdvice(
   host: HostEnvironment,
   own: ReachableMember,
   members: readonly MemberFacts[],
-): Finding {
+): SafeFinding {
   const isOnlyMember = members.length === 1
   if (!isOnlyMember) return noQuorumFinding({ own, host, members, nonMemberNodes: [], isStopped: true })
   return {
     problem: 'quorum-lost',
     members: [own.id],
     summary: `${own.id} is the only member, and cannot serve from its data as it is.`,
-    ...planRecoveryFrom(own, { host, members, stoppedMemberId: own.id }),
+    steps: [mountStep([own.id])],
+    ifLost: {
+      ...ifLaterDataIsLost([own.id]),
+      ...planRecoveryFrom(own, { host, members, stoppedMemberId: own.id }),
+    },
   }
 }
 
@@ -104,7 +109,7 @@ function recoveryRefusalOf(
   facts: RecoveryFacts,
   own: ReachableMember,
   members: readonly MemberFacts[],
-): Finding | undefined {
+): SafeFinding | undefined {
   const { stoppedNode, host, responses } = facts
   const idsWhere = (predicate: (response: ReadinessResponse, id: string) => boolean): string[] =>
     [...responses].flatMap(([id, response]) => (id !== own.id && predicate(response, id) ? [id] : []))
@@ -135,7 +140,13 @@ function recoveryRefusalOf(
   if (servingIds.length > 0) {
     const summary = `The data of ${own.id} is older than the members ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster on old data.`
     const steps = emptyAndRestartSteps(host, own).filter(({ action }) => action !== 'stop')
-    return { ...commonFields, problem: 'unknown-members', summary, steps }
+    return {
+      ...commonFields,
+      problem: 'unknown-members',
+      summary,
+      steps: [mountStep([own.id])],
+      ifLost: { ...ifLaterDataIsLost([own.id]), steps },
+    }
   }
   const idsWithLaterWrites = idsWhere(
     ({ report }, id) => !isMember(id) && (report?.committed ?? Infinity) > own.report.committed,

@@ -5,37 +5,52 @@ import { joinNames, type Step } from '../../protocol/diagnosis.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import type { HostEnvironment } from '../config/settings.ts'
 import { idsOf, type NodeFacts } from './facts.ts'
+import type { HarmlessStep } from './safe-finding.ts'
 
-export function waitStep(text: string): Step {
+export function waitStep(text: string): HarmlessStep {
   return { action: 'wait', members: [], text }
 }
 
-export function checkStep(members: readonly string[], text: string, command?: string): Step {
+export function checkStep(members: readonly string[], text: string, command?: string): HarmlessStep {
   return { action: 'check', members, text, ...commandField(command) }
 }
 
+/** Returns the step for nodes that seem to have lost data, which may only be in another place. */
+export function mountStep(members: readonly string[]): HarmlessStep {
+  const text = `Check on ${joinNames(members)} that the volume is mounted, and that the node uses the right data directory. If not, stop the node, correct that, and start it.`
+  return { action: 'mount', members, text }
+}
+
+export function stopTwinStep(id: string): HarmlessStep {
+  const text = `Find all processes that run as ${id}, also on cloned machines. Keep only the one at the address in cluster.yml, and start it if it has stopped.`
+  return { action: 'stop-twin', members: [id], text }
+}
+
 /** Returns the steps that start these nodes. `note` is appended to the text of each step. */
-export function startSteps(host: HostEnvironment, nodes: readonly NodeFacts[], note?: string): Step[] {
+export function startSteps(
+  host: HostEnvironment,
+  nodes: readonly NodeFacts[],
+  note?: string,
+): HarmlessStep[] {
   return stepsGroupedByCommand('start', nodes, {
     text: (names, locationText) => {
-      const terminalHint = host.type === 'shell' ? ', in a terminal of its own' : ''
+      const shellHint =
+        host.type === 'shell' ? ', with the usual user, cluster.yml, environment and flags' : ''
       const actionText =
-        host.type === 'kubernetes'
-          ? `Get ${names} running.`
-          : `Start ${names} ${locationText}${terminalHint}.`
+        host.type === 'kubernetes' ? `Get ${names} running.` : `Start ${names} ${locationText}${shellHint}.`
       return note === undefined ? actionText : `${actionText} ${note}`
     },
-    command: ({ id, data }) => {
+    command: ({ id }) => {
       if (host.type === 'systemd') return 'systemctl start trivet'
       if (host.type === 'kubernetes') return `kubectl describe pod ${id}`
-      if (host.config === undefined || data === undefined) return undefined
-      return `trivet start --config ${shellWord(host.config)} --node ${id} --data ${shellWord(data)}`
+      // A shell gets no command, because a start with other flags or variables can end a held upgrade.
+      return undefined
     },
   })
 }
 
 /** Returns the steps for members that this node cannot reach, which may be stopped or cut off. */
-export function startOrReconnectSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): Step[] {
+export function startOrReconnectSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): HarmlessStep[] {
   return startSteps(host, nodes, 'If it runs already, read its log, and check the network between the nodes.')
 }
 
@@ -45,19 +60,18 @@ export function startRestoredStep(host: HostEnvironment, node: NodeFacts): Step 
     return { ...step, text: `Name ${node.id} in the chart's value restoredVolumes, with a new label.` }
   }
   if (host.type === 'systemd') {
-    const text = `Put TRIVET_RESTORED with a new label into /var/lib/trivet/trivet.env of ${node.id}, and start it.`
+    const text = `Put TRIVET_RESTORED with a new label into the trivet.env of ${node.id}, and start it.`
     const command =
       'echo "TRIVET_RESTORED=$(date +%s)" >> /var/lib/trivet/trivet.env && systemctl start trivet'
-    return { ...step, text, command }
+    return { ...step, text, ...commandField(node.data && command) }
   }
-  const command = startSteps(host, [node])[0]?.command
   const text =
-    `Start ${node.id} with --restored, which is the flag for any old data. It then lets the nodes of cluster.yml in, ` +
+    `Start ${node.id} as usual, and add --restored. It then lets the nodes of cluster.yml in, ` +
     'and catches up before it votes. This loses no acknowledged write. Let it run, and leave the flag out at its next start.'
-  return { ...step, text, ...commandField(command && `${command} --restored`) }
+  return { ...step, text }
 }
 
-export function stopSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): Step[] {
+export function stopSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): HarmlessStep[] {
   // Kubernetes gets no step to stop a node, because it would restart the stopped pod.
   if (host.type === 'kubernetes') return []
   return stepsGroupedByCommand('stop', nodes, {
@@ -87,7 +101,8 @@ export function emptyDirectoryStep(host: HostEnvironment, { id, data }: NodeFact
   return {
     ...step,
     text: `${text} This moves the files to a folder old.*, which you can delete later.`,
-    command: `find ${findArguments} -exec mv {} "$(mktemp -d ${shellWord(`${data}/old.XXXXXX`)})" \\;`,
+    // Without chmod, the directory's owner could not read a folder that root has made.
+    command: `old=$(mktemp -d ${shellWord(`${data}/old.XXXXXX`)}) && chmod 755 "$old" && find ${findArguments} -exec mv {} "$old" \\;`,
   }
 }
 
@@ -140,8 +155,8 @@ export function commandForDataDirectory(
   return `${runAsUserPrefix}trivet ${name} --data ${shellWord(data)} ${flags}`.trim()
 }
 
-type MemberChange = {
-  readonly action: 'add' | 'replace'
+type MemberChange<Action> = {
+  readonly action: Action
   /** True if the node needs a new private key, because it has none or must not reuse its key. */
   readonly needsNewKey?: boolean
   /** The running member to which the operator sends the `trivet member` command. */
@@ -155,7 +170,11 @@ type MemberChange = {
   readonly openingWords?: string
 }
 
-export function addOrReplaceMemberStep(host: HostEnvironment, node: NodeFacts, change: MemberChange): Step {
+export function addOrReplaceMemberStep<Action extends 'add' | 'replace'>(
+  host: HostEnvironment,
+  node: NodeFacts,
+  change: MemberChange<Action>,
+): Omit<Step, 'restored'> & { readonly action: Action } {
   const { action, needsNewKey = false, endpointMember, isEndpointStarting = false, openingWords } = change
   const { id, http, p2p, readOnly } = node
   const isPod = host.type === 'kubernetes'
@@ -178,6 +197,10 @@ export function addOrReplaceMemberStep(host: HostEnvironment, node: NodeFacts, c
       ? [`Give ${id} a new machine or a new, empty data directory, where trivet keygen makes its key.`]
       : []),
     `${openingWords ?? actionText}${isPod ? '' : ', with an admin token in TRIVET_TOKEN'}.`,
+    ...(isPod || endpointMember !== undefined ? [] : ['Name a running member with --endpoint.']),
+    ...(!isPod && (endpointMember ?? node).http.startsWith('https:')
+      ? ['With a private CA, copy its certificate to that machine, and put the path in TRIVET_CA.']
+      : []),
     ...(needsNewKey ? [`If cluster.yml has a peer for ${id}, put the new peer id there.`] : []),
   ]
   return {
@@ -222,7 +245,7 @@ function stepsGroupedByCommand(
     readonly text: (names: string, locationText: string) => string
     readonly command: (node: NodeFacts) => string | undefined
   },
-): Step[] {
+): HarmlessStep[] {
   return [...Map.groupBy(nodes, describeStep.command)].map(([command, group]) => {
     const members = idsOf(group)
     const locationText = members.length === 1 ? 'on its machine' : 'on their machines'

@@ -1,7 +1,7 @@
 // Tests `trivet recover` with real storage and real processes: what it refuses, what it prints, and what it
 // changes in a directory.
 
-import { readdir, rm, writeFile } from 'node:fs/promises'
+import { chown, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -103,6 +103,16 @@ describe('trivet recover', () => {
     const again = await recover(data, '--force')
     expect(again).toMatchObject({ status: 1 })
     expect(again.stderr).toContain('n1 is the only voter of its cluster and needs nobody else')
+  })
+
+  it("leaves only files of the node's user, even if root runs it", async () => {
+    const { data } = await stoppedNodeDirectory(await unreachableAddresses())
+    const paths = async () =>
+      ['', ...(await readdir(data, { recursive: true }))].map((name) => join(data, name))
+    if (process.getuid?.() === 0) for (const path of await paths()) await chown(path, 65_534, 65_534)
+    expect(await recover(data, '--force')).toMatchObject({ status: 0 })
+    const owners = await Promise.all((await paths()).map(async (path) => (await stat(path)).uid))
+    expect(new Set(owners).size).toBe(1)
   })
 
   it('refuses a path that is not the directory of a stopped node', async () => {

@@ -2,7 +2,7 @@
 // actions and members, not by their text.
 
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
@@ -40,7 +40,7 @@ function at(term: number, index: number): Pick<MemberReport, 'last'> {
 function factsOf(members: readonly MemberFacts[], more: Partial<DiagnosisFacts> = {}): DiagnosisFacts {
   const [own = down('n1')] = members
   const isAdmitted = own.report?.admitted === true
-  const host = { type: 'shell', config: '/cluster.yml' } as const
+  const host = { type: 'shell' } as const
   return {
     own,
     host,
@@ -79,31 +79,32 @@ describe("the diagnosis of a cluster's problems", () => {
     ['another member is a restored copy', factsOf([up('n1'), up('n2'), copy('n3')], withLeader), 'not-admitted', 'wait'],
     ['the node has just started', factsOf([up('n1'), up('n2')], { ...withLeader, hasCaughtUp: false }), 'catching-up', 'wait'],
     ['the state is being repaired', factsOf([up('n1'), up('n2')], { ...withLeader, repairReason: 'why' }), 'repairing', 'wait'],
-    ['no member has a state', factsOf([up('n1', { hasState: false })], { leader: 'n1', repairReason: 'why' }), 'repairing', 'stop n1, recover n1 salvage, start n1'],
+    ['no member has a state', factsOf([up('n1', { hasState: false })], { leader: 'n1', repairReason: 'why' }), 'repairing', 'mount n1', 'stop n1, recover n1 salvage, start n1'],
     ['a disk is full', factsOf([up('n1'), { ...up('n2'), alarms: ['its disk has 1 MiB free'] }], withLeader), 'disk-full', ''],
     ['the leader was just lost', factsOf([copy('n1'), copy('n2')], { hadTimeForElection: false }), 'no-leader', 'wait'],
     ['a quorum is running without a leader', factsOf([copy('n1'), up('n2'), up('n3')]), 'no-leader', 'wait'],
     ['only this node cannot reach the leader', factsOf([up('r1'), up('r2', { leader: 'n1' }), down('n1')]), 'no-leader', 'start n1'],
-    ['most voters are down', factsOf([up('n1'), down('n2'), down('n3')]), 'no-quorum', 'start n2, start n3',
-      'stop n1, recover n1, start n1, add n2 newKey, add n3 newKey, start n2, start n3'],
-    ['one of two voters is a restored copy', factsOf([copy('n1', at(2, 7)), up('n2')]), 'quorum-lost',
+    ['most voters are down', factsOf([up('n1'), down('n2'), down('n3')]), 'no-quorum', 'start n2 n3',
+      'stop n1, recover n1, start n1, add n2 newKey, add n3 newKey, start n2 n3'],
+    ['one of two voters is a restored copy', factsOf([copy('n1', at(2, 7)), up('n2')]), 'quorum-lost', 'mount n1',
       'stop n1, stop n2, recover n2, start n2, empty n1, add n1, start n1'],
-    ['a member that is down may have the latest data', factsOf([copy('n1'), down('r1')]), 'quorum-lost', 'start r1',
+    ['a member that is down may have the latest data', factsOf([copy('n1'), down('r1')]), 'quorum-lost', 'start r1, mount n1',
       'stop n1, recover n1, start n1, add r1 readOnly newKey, start r1'],
-    ['a sole voter is an older copy with a later term', factsOf([copy('n1', { ...at(9, 99), witness: 'r1' }), up('r1')]), 'older-copy',
+    ['a sole voter is an older copy with a later term', factsOf([copy('n1', { ...at(9, 99), witness: 'r1' }), up('r1')]), 'older-copy', 'mount n1',
       'stop n1, stop r1, recover r1, start r1, empty n1, add n1, start n1'],
-    ['the only member has lost all its data', factsOf([copy('n1', { ...at(0, 0), committed: 0 })]), 'quorum-lost', 'stop n1, recover n1 salvage, start n1'],
-    ['a member is ahead of a leader that serves', factsOf([up('n1', { ahead: true }), up('n2', withLeader), up('n3', withLeader)]), 'older-copy', 'stop n1, empty n1, start n1'],
-    ['the leader sees a member that is ahead of it', factsOf([up('n2'), up('n1', { ahead: true }), up('n3')], withLeader), 'older-copy', 'stop n1, empty n1, start n1'],
-    ['the leader sees a restored copy that is ahead of it', factsOf([up('n2'), copy('n1', { ahead: true }), up('n3')], withLeader), 'older-copy', 'stop n1, empty n1, start n1'],
-    ['a member serves without this node', factsOf([up('n1'), refusing({ isOtherCluster: false, serves: true })]), 'left-behind', 'stop n1, empty n1, add n1, start n1'],
-    ['a recovered cluster has added this node', factsOf([up('n1'), refusing({ isOtherCluster: true, serves: true })]), 'left-behind', 'stop n1, empty n1, start n1'],
-    ['this node refuses a node of its configuration file', factsOf([up('n1'), down('n2')], { nonMemberNodes: [{ ...down('n4'), wasRefused: true }] }), 'unknown-members', 'stop n1, start n1 restored'],
-    ['a restored copy cannot reach a node of its configuration file', factsOf([copy('n1')], { nonMemberNodes: [{ ...down('n4'), wasRefused: false }] }), 'quorum-lost', 'start n4', 'stop n1, recover n1, start n1'],
+    ['the only member has lost all its data', factsOf([copy('n1', { ...at(0, 0), committed: 0 })]), 'quorum-lost', 'mount n1', 'stop n1, recover n1 salvage, start n1'],
+    ['a member is ahead of a leader that serves', factsOf([up('n1', { ahead: true }), up('n2', withLeader), up('n3', withLeader)]), 'older-copy', 'mount n2 n1', 'stop n1, empty n1, start n1'],
+    ['the leader sees a member that is ahead of it', factsOf([up('n2'), up('n1', { ahead: true }), up('n3')], withLeader), 'older-copy', 'mount n2 n1', 'stop n1, empty n1, start n1'],
+    ['the leader sees a restored copy that is ahead of it', factsOf([up('n2'), copy('n1', { ahead: true }), up('n3')], withLeader), 'older-copy', 'mount n2 n1', 'stop n1, empty n1, start n1'],
+    ['a member serves without this node', factsOf([up('n1'), refusing({ isOtherCluster: false, serves: true })]), 'left-behind', 'mount n1 n2', 'stop n1, empty n1, add n1, start n1'],
+    ['a recovered cluster has added this node', factsOf([up('n1'), refusing({ isOtherCluster: true, serves: true })]), 'left-behind', 'mount n1 n2', 'stop n1, empty n1, start n1'],
+    ['this node refuses a node of its configuration file', factsOf([up('n1'), down('n2')], { nonMemberNodes: [{ ...down('n4'), wasRefused: true }] }), 'unknown-members', 'start n2', 'stop n1, start n1 restored'],
+    ['a restored copy cannot reach a node of its configuration file', factsOf([copy('n1')], { nonMemberNodes: [{ ...down('n4'), wasRefused: false }] }), 'quorum-lost', 'start n4, mount n1', 'stop n1, recover n1, start n1'],
     ['the node was removed', factsOf([up('n1')], { exclusion: { type: 'removed' } }), 'removed', 'stop n1'],
-    ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', claimingMemberId: 'n2', clusterId: 'c' } }), 'second-cluster', 'stop n1, empty n1, start n1'],
-    ['a node is missing for the bootstrap', factsOf([down('n1'), down('n2')], { bootstrap: { type: 'absent', nodes: ['n2'] } }), 'bootstrapping', 'start n2', 'restore n1'],
-    ['an empty node is not a member', factsOf([down('n1')], { bootstrap: { type: 'not-member', nodes: ['n2'], doNodesHaveCluster: true } }), 'not-a-member', 'replace n1, add n1'],
+    ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', claimingMemberId: 'n2', clusterId: 'c' } }), 'second-cluster', 'mount n1', 'stop n1, empty n1, start n1'],
+    ['a node is missing for the bootstrap', factsOf([down('n1'), down('n2')], { bootstrap: { type: 'absent', nodes: ['n2'] } }), 'bootstrapping', 'start n2, mount n1', 'restore n1'],
+    ['an empty node is not a member', factsOf([down('n1')], { bootstrap: { type: 'not-member', nodes: ['n2'], doNodesHaveCluster: true } }), 'not-a-member', 'mount n1, add n1', 'replace n1'],
+    ['two processes make a member look ahead', factsOf([up('n2'), up('n1', { ahead: true }), { ...up('n3'), hasDuplicate: true }], withLeader), 'twin', 'stop-twin n3'],
   ])('names the problem and the steps that an operator should take: %s', (_, facts, problem, steps, ifLost = '') => {
     const [finding] = diagnose(facts)
     expect([finding?.problem, summarize(finding?.steps), summarize(finding?.ifLost?.steps)]).toEqual([problem, steps, ifLost])
@@ -122,8 +123,10 @@ describe("the diagnosis of a cluster's problems", () => {
     'advises a node without data that cannot join to replace the lost member, and not to run trivet recover: $type',
     (bootstrap) => {
       const [finding] = diagnose(factsOf([down('n1'), down('n2')], { bootstrap }))
-      expect(finding?.steps.find(({ action }) => action === 'replace')?.text).toContain('lost for good')
-      expect(summarize(finding?.steps)).not.toContain('recover')
+      expect(finding?.ifLost?.steps.find(({ action }) => action === 'replace')?.text).toContain(
+        'lost for good',
+      )
+      expect(summarize(finding?.ifLost?.steps)).not.toContain('recover')
     },
   )
 
@@ -137,14 +140,24 @@ describe("the diagnosis of a cluster's problems", () => {
     ['the latest read replica if the sole voter is an older copy', [copy('n1', { ...at(9, 99), witness: 'r1' }), up('r1'), up('r2', at(2, 11))], 'r2'],
     ['a member of an earlier release with the highest commit index', [copy('n1'), { ...down('n2'), report: { admitted: true, committed: 11, hasState: true } }], 'n2'],
   ])('chooses the right member to recover the cluster from: %s', (_, members, id) => {
-    const steps = diagnose(factsOf(members))[0]?.steps
+    const steps = diagnose(factsOf(members))[0]?.ifLost?.steps
     expect(steps?.find(({ action }) => action === 'recover')?.members).toEqual([id])
   })
 
   it('advises how to add members again after a recovery from a read replica', () => {
-    const steps = diagnose(factsOf([copy('n1'), up('r1', at(2, 11))]))[0]?.steps ?? []
+    const steps = diagnose(factsOf([copy('n1'), up('r1', at(2, 11))]))[0]?.ifLost?.steps ?? []
     expect(steps.find(({ action }) => action === 'add')?.command).toContain('--timeout')
     expect(steps.find(({ action }) => action === 'start')?.text).toMatch(/2 voters.*--read-only/)
+  })
+
+  it('says in words what it cannot know: the flags of a start, and the path of a CA', () => {
+    const [finding] = diagnose(
+      factsOf([up('n1'), { ...up('n2'), http: 'https://n2' }, down('n3')], withLeader),
+    )
+    expect(finding?.steps).toEqual([
+      { action: 'start', members: ['n3'], text: expect.stringContaining('flags') },
+    ])
+    expect(finding?.ifLost?.steps[0]?.text).toContain('TRIVET_CA')
   })
 
   it('suggests only kubectl commands in Kubernetes', () => {
@@ -167,6 +180,8 @@ describe("the diagnosis of a cluster's problems", () => {
       String(name).replace(/^old\.\w+/, 'old'),
     )
     expect(names.sort()).toEqual(['old', 'old/log', 'peer.key'])
+    const [folder = ''] = readdirSync(data).sort()
+    expect(statSync(join(data, folder)).mode & 0o777).toBe(0o755)
   })
 })
 

@@ -396,7 +396,7 @@ describe('the bootstrap of a cluster', () => {
         })
         const failure = await node.run().catch((error: unknown) => error)
         if (!(failure instanceof FirstKeyUsedError)) throw failure
-        expect(failure.finding('another').steps.map(({ command }) => command)).toContain(
+        expect(failure.finding('another').ifLost?.steps.map(({ command }) => command)).toContain(
           'trivet member replace n1 --http http://n1 --p2p /dns4/n1/tcp/1 --peer another --no-wait',
         )
         expect(node.bootstrapState.type).toBe('empty')

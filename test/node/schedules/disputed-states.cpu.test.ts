@@ -145,7 +145,10 @@ it(
     await delay(8000)
     const actions = ['check', 'stop', 'empty', 'start']
     expect(cluster.failure('n2')).toMatchObject({
-      finding: { problem: 'states-differ', steps: actions.map((action) => ({ action, members: ['n2'] })) },
+      finding: {
+        problem: 'states-differ',
+        ifLost: { steps: actions.map((action) => ({ action, members: ['n2'] })) },
+      },
     })
   }),
 )

@@ -65,3 +65,26 @@ it(
     expect(cluster.failure('n1')).toBeUndefined()
   }),
 )
+
+it.each([
+  { processes: 1, problem: 'no-quorum' },
+  { processes: 2, problem: 'twin' },
+])(
+  'names the cause of a missing leader although a member keeps reconnecting: $problem',
+  inVirtualTime(async ({ processes, problem }) => {
+    await using cluster = await startWithReadReplica()
+    await cluster.crash('n1')
+    let round = 0
+    cluster.network.change({
+      tap(from, _, sent) {
+        if (from === 'peer-r1' && sent.type === 'status' && round % processes === 1)
+          Object.assign(sent, { log: { ...sent.log, id: 'f'.repeat(32) } })
+      },
+    })
+    for (; round < 12; round++) {
+      cluster.network.breakConnection('peer-n2', 'peer-r1')
+      await delay(1500)
+    }
+    expect(cluster.node('n2').diagnosis()[0]?.problem).toBe(problem)
+  }),
+)

@@ -46,7 +46,7 @@ it(
     await startNodes(cluster, 'n1', 'n2')
     await delay(settleMs)
     expect(cluster.node('n1').diagnosis()).toMatchObject([
-      { problem: 'bootstrapping', steps: [{ action: 'start', members: ['n3'] }] },
+      { problem: 'bootstrapping', steps: [{ action: 'start', members: ['n3'] }, { action: 'mount' }] },
     ])
   }),
 )

@@ -50,7 +50,11 @@ async function expectWaiting(cluster: SimulatedCluster): Promise<void> {
   for (const id of ['n1', 'n2']) {
     const finding = cluster.node(id).notReadyReport()?.finding
     expect(finding?.problem).toBe('older-copy')
-    expect(finding?.steps.find(({ action }) => action === 'recover')?.members).toEqual(['n2'])
+    // What `/readyz` shows needs no token, so only the full diagnosis names the data directory.
+    const node = cluster.node(id)
+    expect(JSON.stringify([node.notReadyReport(), node.notReadyReasons()])).not.toContain('/data')
+    expect(JSON.stringify(node.diagnosis())).toContain('/data')
+    expect(finding?.ifLost?.steps.find(({ action }) => action === 'recover')?.members).toEqual(['n2'])
   }
   expect(await unlessRefused(cluster.set('n1', 'after', 'v'))).toBeUndefined()
   expect(cluster.failure('n2')).toBeUndefined()

@@ -65,6 +65,10 @@ export class Cluster implements Served {
   readonly lost = new Set<Machine>()
   /** The machines whose nodes are not restarted, because they are lost or the operator has stopped them. */
   readonly switchedOff = new Set<Machine>()
+  /** The data of the machines that run without their volumes. */
+  readonly unmountedVolumes = new Map<Machine, DirectoryCopy>()
+  /** Whether a mishap has happened, which harmless steps can end. */
+  hasMishap = false
   readonly reports: NodeReports
   readonly observer: Observer
   readonly oracle: ModelOracle

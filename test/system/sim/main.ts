@@ -4,6 +4,7 @@
 import { parseArgs } from 'node:util'
 import { faults } from './faults/faults.ts'
 import { incidents } from './faults/incidents.ts'
+import { mishaps } from './faults/mishaps.ts'
 import { firstSeed, focusOf, recordSeed, runUntilCaught } from './mutant-run.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import { mutants } from './mutants.ts'
@@ -89,7 +90,7 @@ function printTotals(totals: Totals, seconds: number): void {
 
 /** The possible faults and events that never occurred. */
 function missing({ counts }: Totals): readonly string[] {
-  const wanted = [...faults.map(({ name }) => name), ...incidents.keys(), ...counts.keys()]
+  const wanted = [...faults.map(({ name }) => name), ...incidents.keys(), ...mishaps.keys(), ...counts.keys()]
   return [...new Set(wanted)].filter((what) => !uncounted.has(what) && (counts.get(what) ?? 0) === 0)
 }
 

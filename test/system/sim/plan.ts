@@ -8,6 +8,7 @@ import { Random } from '../../../src/testing/simulator/random.ts'
 import { drawLimits, drawThresholds } from '../replay/limits.ts'
 import { incidents, type Shape } from './faults/incidents.ts'
 import { livenessTestNames } from './faults/liveness-tests.ts'
+import { mishaps } from './faults/mishaps.ts'
 
 export type Plan = {
   /** The number of nodes that bootstrap the cluster. */
@@ -92,7 +93,7 @@ export type Plan = {
   readonly mayLoseMajority: boolean
   /** Whether some members, possibly a majority, are permanently lost when the fault phase ends. */
   readonly losesMachines: boolean
-  /** The name of the incident in `incidents.ts` that ends the run. */
+  /** The name of the incident in `incidents.ts` or `mishaps.ts` that ends the run. */
   readonly incident: string | undefined
   /**
    * The numbers of voters and read replicas for the incident. If undefined, the incident hits the members
@@ -158,6 +159,8 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
   const upgrade = new Random(seed ^ nameHash('upgrade'))
   const values = new Random(seed ^ nameHash('values'))
   const operator = new Random(Math.imul(seed, 0x2c1b3c6d) ^ nameHash('operator'))
+  const mishapRandom = new Random(Math.imul(seed, 0x2c1b3c6d) ^ nameHash('mishap'))
+  const mishap = mishapRandom.happens(0.2) ? mishapRandom.pick([...mishaps.keys()]) : undefined
   const tenants = focus.plan?.tenants ?? new Random(seed ^ nameHash('tenants')).happens(0.25)
   const plan = {
     nodes: random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5]),
@@ -210,7 +213,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     wipesMostDisks: random.happens(0.06),
     mayLoseMajority: false,
     losesMachines: operator.happens(0.1),
-    incident: operator.happens(0.4) ? operator.pick([...incidents.keys()]) : undefined,
+    incident: operator.happens(0.4) ? operator.pick([...incidents.keys()]) : mishap,
     shape: operator.happens(0.85) ? operator.pick(shapes) : undefined,
     operatorMs: operator.pick([100, 1000, 3000]),
     injectsAtEvents: false,

@@ -21,6 +21,7 @@ import { wipeMost } from './faults/directory-faults.ts'
 import { type Fault, faults } from './faults/faults.ts'
 import { incidents, loseMachines, reshape, undeclaredCopies } from './faults/incidents.ts'
 import { runLivenessTest } from './faults/liveness-tests.ts'
+import { mishaps } from './faults/mishaps.ts'
 import { FaultOverlaps, type Pairs } from './faults/overlaps.ts'
 import { Commands } from './operator/commands.ts'
 import { Operator, recoveryMs } from './operator/operator.ts'
@@ -278,7 +279,8 @@ class Scenario {
     }
     if (this.#plan.shape !== undefined) await reshape(setting, this.#plan.shape)
     this.#dataLoss.begin()
-    const what = await incidents.get(name)?.(setting)
+    const what = await (incidents.get(name) ?? mishaps.get(name))?.(setting)
+    cluster.hasMishap = mishaps.has(name)
     cluster.network.heal()
     cluster.count(name)
     this.#world.transcript.write(`${name}: ${what}`)

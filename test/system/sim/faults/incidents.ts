@@ -13,7 +13,7 @@ import type { Cluster } from '../cluster.ts'
 import type { Commands } from '../operator/commands.ts'
 import { removeLog } from './directory-faults.ts'
 
-type Setting = {
+export type Setting = {
   readonly cluster: Cluster
   readonly random: Random
   readonly commands: Commands
@@ -26,7 +26,7 @@ type Setting = {
 export type Shape = { readonly voters: number; readonly replicas: number }
 
 /** Causes an incident, and returns a description for the transcript. */
-type Incident = (setting: Setting) => Promise<string>
+export type Incident = (setting: Setting) => Promise<string>
 
 export const undeclaredCopies = 'all voters put back without the flag'
 
@@ -165,7 +165,7 @@ async function startTwin(setting: Setting, { isCopy }: { readonly isCopy: boolea
   return original.id
 }
 
-function votersOf({ intendedMembers, observer }: Cluster): readonly Machine[] {
+export function votersOf({ intendedMembers, observer }: Cluster): readonly Machine[] {
   return intendedMembers.filter(({ peer }) => observer.intendedVoters.has(peer))
 }
 
@@ -174,7 +174,7 @@ function someOf(machines: readonly Machine[], random: Random): readonly Machine[
   return random.shuffled(machines).slice(1 + random.below(machines.length - 1))
 }
 
-async function join(
+export async function join(
   { cluster, commands, settle }: Setting,
   how: { readonly readOnly: boolean },
 ): Promise<void> {

@@ -72,4 +72,18 @@ export const advice: readonly Mutant[] = [
     '',
     machinesAreLost,
   ),
+  mutantOf(
+    'harms by a recovery where mounting a volume would do',
+    'node/diagnosis/no-leader.ts',
+    'steps: [mountStep(ids)],',
+    '...recovery,',
+    inIncident('volumes not mounted', { voters: 3, replicas: 0 }),
+  ),
+  mutantOf(
+    'harms a current voter by calling its data an old copy',
+    'node/diagnosis/no-leader.ts',
+    'steps: [...steps, checkStep(refusedIds, advice)],',
+    'steps: [...stopSteps(host, [own]), startRestoredStep(host, own)],',
+    inIncident('a removed machine boots again', { voters: 3, replicas: 0 }),
+  ),
 ]

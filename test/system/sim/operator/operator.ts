@@ -41,7 +41,7 @@ type OperatorOptions = {
   readonly gracePeriodMs: number
 }
 
-/** The advice of a finding that applies now: either its main steps, or its steps for lost members. */
+/** One list of steps of a finding: either its harmless steps, or those under its condition. */
 type Advice = {
   readonly name: string
   readonly steps: readonly Step[]
@@ -174,8 +174,21 @@ export class Operator {
    * consecutive refusals that have led to this finding.
    */
   async #follow(finding: Finding, asked: Machine, refusals = 0): Promise<boolean> {
+    for (const advice of this.#adviceOf(finding)) {
+      if (await this.#takeSteps(advice, { finding, asked, refusals })) return true
+    }
+    return false
+  }
+
+  async #takeSteps(
+    { name, steps, dataAtRisk }: Advice,
+    {
+      finding,
+      asked,
+      refusals,
+    }: { readonly finding: Finding; readonly asked: Machine; readonly refusals: number },
+  ): Promise<boolean> {
     const { world } = this.#cluster
-    const { name, steps, dataAtRisk } = this.#adviceOf(finding)
     let hasChanged = false
     let isWarned = dataAtRisk !== undefined
     for (const step of steps) {
@@ -219,11 +232,14 @@ export class Operator {
    * Whether the operator treats a member as lost. An empty node advises that for itself if the cluster has no
    * quorum to add it.
    */
-  #countsAsLost(id: string, { problem }: Finding): boolean {
+  #countsAsLost(id: string, { problem, steps }: Finding): boolean {
     const { machines, lost } = this.#cluster
     const machine = machines.find((one) => one.id === id)
     if (machine === undefined) return false
     if (lost.has(machine)) return true
+    // The operator looks for a volume only if a step says so.
+    if (steps.some(({ action, members }) => action === 'mount' && members.includes(id)))
+      return !this.#cluster.unmountedVolumes.has(machine)
     return withoutQuorum.has(problem) && this.#shutOut.has(id) && machine.node?.internals === undefined
   }
 
@@ -239,17 +255,31 @@ export class Operator {
     else dataLoss.exemptSecondClusters()
   }
 
-  #adviceOf(finding: Finding): Advice {
+  /** The lists of steps that apply now. The operator takes a later list only if the earlier one changed nothing. */
+  #adviceOf(finding: Finding): readonly Advice[] {
     const { problem, ifLost } = finding
-    const isLost = ifLost?.members.every((id) => this.#countsAsLost(id, finding)) === true
-    const { steps, dataAtRisk } = isLost ? ifLost : finding
-    const actions = [...new Set(steps.map(({ action }) => action))].join(', ')
-    const name = `${problem}${isLost ? ', if lost' : ''}: ${actions}${dataAtRisk === undefined ? '' : ' (data at risk)'}`
-    return { name, steps, dataAtRisk }
+    const named = (title: string, { steps, dataAtRisk }: Pick<Finding, 'steps' | 'dataAtRisk'>): Advice => {
+      const actions = [...new Set(steps.map(({ action }) => action))].join(', ')
+      return {
+        name: `${title}: ${actions}${dataAtRisk === undefined ? '' : ' (data at risk)'}`,
+        steps,
+        dataAtRisk,
+      }
+    }
+    const harmless = named(problem, finding)
+    if (ifLost === undefined) return [harmless]
+    const harmful = named(`${problem}, if lost`, ifLost)
+    if (ifLost.condition === undefined)
+      return ifLost.members.every((id) => this.#countsAsLost(id, finding)) ? [harmful] : [harmless]
+    // The condition of `--restored` is a leader elsewhere. The others hold once the harmless steps have failed.
+    const lacksLeader = ifLost.steps.some(({ restored }) => restored) && this.#cluster.leader === undefined
+    return lacksLeader ? [harmless] : [harmless, harmful]
   }
 
   #inWords(finding: Finding): string {
-    const steps = this.#adviceOf(finding).steps.map(({ action, members }) => [action, ...members].join(' '))
+    const steps = this.#adviceOf(finding)
+      .flatMap((advice) => advice.steps)
+      .map(({ action, members }) => [action, ...members].join(' '))
     return `${finding.problem} (${finding.summary}) ${steps.join(', ')}`
   }
 

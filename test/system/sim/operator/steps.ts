@@ -32,7 +32,8 @@ export class Steps {
   }
 
   async take(step: Step, origin: Origin): Promise<Outcome> {
-    if (step.action === 'check') return this.#check(origin)
+    if (step.action === 'check') return this.#check(step, origin)
+    if (step.action === 'restore') this.#checkHarm(origin.asked, step)
     if (step.action === 'restore') return this.#bootstrapAgain(origin)
     const { machines, lost } = this.#cluster
     let outcome: Outcome = 'nothing to do'
@@ -42,16 +43,33 @@ export class Steps {
       // machine.
       if (machine === undefined || (lost.has(machine) && step.newKey !== true)) continue
       const own = await this.#takeAt(machine, step, origin)
+      if (own === 'done') this.#checkHarm(machine, step)
       if (own === 'done') outcome = own
       else if (own !== 'nothing to do') return own
     }
     return outcome
   }
 
+  /** Fails the run if this step costs a member its data or its vote, although harmless steps would do. */
+  #checkHarm(machine: Machine, { action, restored }: Step): void {
+    const { hasMishap, intendedMembers, observer } = this.#cluster
+    const harmsMachine = action === 'empty' || action === 'replace' || restored === true
+    const isHarmful =
+      action === 'recover' || action === 'restore' || (harmsMachine && intendedMembers.includes(machine))
+    if (!hasMishap || !isHarmful) return
+    observer.reportViolation(
+      'no harmful step is taken where a harmless one would do',
+      `${action} ${machine.id}${restored ? ' --restored' : ''}`,
+    )
+  }
+
   async #takeAt(machine: Machine, step: Step, origin: Origin): Promise<Outcome> {
     switch (step.action) {
       case 'start':
+        if (step.restored) this.#declareRestored(machine)
         return this.#start(machine, origin)
+      case 'mount':
+        return this.#mount(machine)
       case 'stop':
         if (this.#cluster.switchedOff.has(machine)) return 'nothing to do'
         await this.#commands.stop(machine)
@@ -87,6 +105,22 @@ export class Steps {
     // A node that a different finding has stopped would only stop again, and the operator would read why.
     if (fatal !== undefined && fatal !== finding && !switchedOff.has(machine)) return 'nothing to do'
     if (fatal === finding) machine.restoredLabel = undefined
+    this.#commands.start(machine)
+    return 'done'
+  }
+
+  #declareRestored(machine: Machine): void {
+    this.#cluster.noteDataFault(machine, 'older copy')
+    machine.restoredLabel = `at ${this.#cluster.world.now}`
+  }
+
+  async #mount(machine: Machine): Promise<Outcome> {
+    const { unmountedVolumes } = this.#cluster
+    const volume = unmountedVolumes.get(machine)
+    if (volume === undefined) return 'nothing to do'
+    unmountedVolumes.delete(machine)
+    await this.#commands.stop(machine)
+    await machine.putBack(volume)
     this.#commands.start(machine)
     return 'done'
   }
@@ -163,8 +197,16 @@ export class Steps {
    * Executes a step that asks the operator to check something. After the faults, only an outdated
    * `cluster.yml` or a wrong state can still be found.
    */
-  async #check({ finding: { problem }, asked }: Origin): Promise<Outcome> {
+  async #check({ members }: Step, { finding: { problem }, asked }: Origin): Promise<Outcome> {
     if (problem === 'states-differ') return this.#deleteWrongState()
+    const namesFormerMember = members.some(
+      (id) => !this.#cluster.intendedMembers.some((one) => one.id === id),
+    )
+    if (problem === 'unknown-members' && asked.isRunning && namesFormerMember) {
+      await this.#commands.stop(asked)
+      this.#commands.start(asked)
+      return 'look again'
+    }
     if (problem !== 'restore-refused' || this.#listsIntendedMembers(asked)) return 'nothing to do'
     this.#commands.start(asked)
     return 'look again'
