@@ -125,7 +125,7 @@ function repairFinding({ own, host, members }: DiagnosisFacts, why: string): Saf
   }
   return {
     ...noSnapshotSourceFinding,
-    steps: startOrReconnectSteps(host, downMembers),
+    steps: [...startOrReconnectSteps(host, downMembers), mountStep(idsOf(reachableMembers))],
     ifLost: { members: idsOf(downMembers), ...salvageAdvice },
   }
 }
@@ -190,13 +190,18 @@ function exclusionFinding({ own, host, members }: DiagnosisFacts, exclusion: Exc
             [claimingMemberId],
             `If ${claimingMemberId} is a leftover whose data you do not want, stop it and do nothing else. ${own.id} serves again after two minutes.`,
           ),
-          mountStep(idsOf(members)),
         ],
         ifLost: {
           members: idsOf(members),
-          condition: `you give up the second cluster, and no volume has the earlier data of ${memberNames}`,
+          condition: 'you give up the second cluster',
           dataAtRisk: `You can keep only one cluster. These steps keep that of ${claimingMemberId}, and lose what was written to ${memberNames} since the bootstrap.`,
-          steps: rejoinSteps,
+          steps: [
+            checkStep(
+              idsOf(members),
+              `If ${memberNames} only started without the right volume, mount it and restart, instead of the next steps.`,
+            ),
+            ...rejoinSteps,
+          ],
         },
       }
     }

@@ -209,7 +209,9 @@ function restoredMemberAheadOfLeaderFinding(
 }
 
 function forkedDataSteps(ids: readonly string[]): HarmlessStep[] {
-  return [mountStep(ids), checkStep(ids, 'Check that no member runs twice, for example on a cloned machine.')]
+  return [
+    checkStep(ids, 'Take a backup, and check that no member runs twice, for example on a cloned machine.'),
+  ]
 }
 
 function runsOnOlderCopy(members: readonly MemberFacts[]): boolean {
@@ -290,7 +292,7 @@ function clusterRunsWithoutNodeFinding(
     summary: `${refusingMember.id} serves a cluster without the data of ${own.id}: ${isInOtherCluster ? 'that cluster was recovered or bootstrapped again' : `${own.id} was removed, or the cluster was recovered from another member`}.`,
     steps: [
       checkStep([own.id], `If you have removed ${own.id} on purpose, stop it and do nothing else.`),
-      mountStep([own.id, refusingMember.id]),
+      mountStep([own.id]),
     ],
     ifLost: {
       members: [own.id],

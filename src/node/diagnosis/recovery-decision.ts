@@ -138,14 +138,19 @@ function recoveryRefusalOf(
     return { ...commonFields, problem: 'member-down', summary, steps: startSteps(host, [own]) }
   }
   if (servingIds.length > 0) {
-    const summary = `The data of ${own.id} is older than the members ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster on old data.`
+    const summary = `The data of ${own.id} does not know ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster.`
     const steps = emptyAndRestartSteps(host, own).filter(({ action }) => action !== 'stop')
     return {
       ...commonFields,
       problem: 'unknown-members',
       summary,
       steps: [mountStep([own.id])],
-      ifLost: { ...ifLaterDataIsLost([own.id]), steps },
+      ifLost: {
+        members: [own.id],
+        condition: `you want the cluster of ${joinNames(servingIds)}, and give up the data of ${own.id}`,
+        dataAtRisk: `Writes that only ${own.id} has are lost.`,
+        steps,
+      },
     }
   }
   const idsWithLaterWrites = idsWhere(

@@ -15,7 +15,10 @@ export function checkStep(members: readonly string[], text: string, command?: st
   return { action: 'check', members, text, ...commandField(command) }
 }
 
-/** Returns the step for nodes that seem to have lost data, which may only be in another place. */
+/**
+ * Returns the step for nodes that seem to have lost data, which may only be in another place.
+ * Never use it for a node that has served since, because that node would lose its new writes.
+ */
 export function mountStep(members: readonly string[]): HarmlessStep {
   const text = `Check on ${joinNames(members)} that the volume is mounted, and that the node uses the right data directory. If not, stop the node, correct that, and start it.`
   return { action: 'mount', members, text }
