@@ -106,7 +106,17 @@ export function testKit(installed: () => Promise<string>): void {
     }
   }
 
-  const chaos = ['../node_modules/.bin/trivet', 'chaos', '--seed', '1', '--nodes', '3', '--threads', '0']
+  const chaos = [
+    '../node_modules/.bin/trivet',
+    'chaos',
+    '--heavy',
+    '--seed',
+    '1',
+    '--nodes',
+    '3',
+    '--threads',
+    '0',
+  ]
   const nodeTest = ['--test', '--test-reporter=spec', '../shop/shop.test.ts', '../real-time.test.mjs']
 
   it('simulation tests written with trivet/testing find three deliberate bugs in the example shop, and pass on the fixed shop', async () => {

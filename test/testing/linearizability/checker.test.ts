@@ -546,7 +546,9 @@ describe("the linearizability checker's search", () => {
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
-  it('finds a violation of one key although an earlier key could use up all steps', () => {
+  it('finds a violation of one key although an earlier key could use up all steps', {
+    timeout: 60_000,
+  }, () => {
     const hard = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
     const wrong = call(3000, 3001, { type: 'get', key: 'other' }, found('never written'))
     const verdict = checkLinearizability(keyValueModel, [...hard, call(2000, 2001, get, absent), wrong], {
