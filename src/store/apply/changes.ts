@@ -116,13 +116,14 @@ export class RecordChanges {
   readonly deadRows = new DeadRowTracker()
   /** The number of records that were written since the state was opened. */
   writtenKeyCount = 0
-  readonly prefixUsage = new PrefixUsageCache()
+  readonly prefixUsage: PrefixUsageCache
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
   readonly #storedValues: StoredValues
   #storesBeingChanged: readonly OpenStore[] = []
 
   constructor(state: ChangeContext, rowWriter: RowWriter, storedValues: StoredValues) {
+    this.prefixUsage = new PrefixUsageCache(state.thresholds.prefixUsageBytes)
     this.#state = state
     this.#rowWriter = rowWriter
     this.#storedValues = storedValues

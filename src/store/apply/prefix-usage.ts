@@ -23,8 +23,6 @@ type DeletedRows = { readonly rowNames: readonly string[]; readonly bytes: numbe
 
 type RangeCounter = (bounds: RecordRange, maxKeys: number) => Promise<PrefixUsage>
 
-/** The cache starts again empty above this size, which is enough for about 150,000 prefixes. */
-const maxCacheBytes = 32 * 1024 * 1024
 const bytesPerEntry = 160
 
 /** Returns the prefixes to which the quota of a token applies, or undefined if it has no quota. */
@@ -60,7 +58,12 @@ export class PrefixUsageCache {
   readonly #usageByPrefix = new Map<string, PrefixUsage>()
   /** The lengths of the cached prefixes of each store, by which a row finds the prefixes that contain it. */
   readonly #prefixLengthsByStore = new Map<number, Set<number>>()
+  readonly #maxBytes: number
   #bytes = 0
+
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes
+  }
 
   /**
    * Counts those of the prefixes that are not cached, for a group of commands. No command may be applied
@@ -68,7 +71,7 @@ export class PrefixUsageCache {
    * count that is above the quota by that number stays above the quota for the whole group.
    */
   async load(prefixes: readonly LimitedPrefix[], maxDeletedKeys: number, count: RangeCounter): Promise<void> {
-    if (this.#bytes > maxCacheBytes) {
+    if (this.#bytes > this.#maxBytes) {
       this.#usageByPrefix.clear()
       this.#prefixLengthsByStore.clear()
       this.#bytes = 0

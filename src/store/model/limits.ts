@@ -197,6 +197,8 @@ export const defaultThresholds = {
   recordsPerStep: 128,
   /** The overlay caches at most this many rows that are already in LevelDB. */
   cachedRows: 64 * 1024,
+  /** The cache of users' usage starts again empty above this size, which fits about 150,000 prefixes. */
+  prefixUsageBytes: 32 * mebibyte,
 }
 
 export type LimitsAndThresholds = { readonly limits: Limits; readonly thresholds: Thresholds }

@@ -80,7 +80,7 @@ const limitChoices: LimitChoices<Omit<Limits, 'tokenLazySessions'>> = {
   },
 }
 
-const thresholdChoices: LimitChoices<Thresholds> = {
+const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes'>> = {
   groupKeys: smallCounts,
   groupBytes: bytes,
   readKeys: smallCounts,
@@ -137,7 +137,10 @@ export function withinModel(limits: Limits): Limits {
 }
 
 export function drawThresholds(random: Random): Thresholds {
-  return drawShrunk(defaultThresholds, thresholdChoices, random)
+  // This threshold follows another one, for the same reason as in `drawLimits`.
+  const { prefixUsageBytes: _, ...independent } = defaultThresholds
+  const thresholds = drawShrunk(independent, thresholdChoices, random)
+  return { ...thresholds, prefixUsageBytes: 100 * thresholds.cachedRows }
 }
 
 /**

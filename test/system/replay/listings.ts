@@ -43,7 +43,7 @@ export async function listThroughout(seed: number): Promise<number> {
   const hasScenarios = seed % 4 !== 0
   const cluster = drawCluster(random, commandVersion, hasScenarios)
   const understood = () => commandVersion
-  const plan: LogPlan = { cluster, hasScenarios, hasRestores: true, understood, adapt: (command) => command }
+  const plan: LogPlan = { cluster, hasScenarios, hasModel: false, understood, adapt: (command) => command }
   await using writer = await LogWriter.open(plan, random)
   const log = encodeLog((await writer.write()).entries, understood)
   const observations = await observationsOf(cluster, log)

@@ -22,7 +22,8 @@ export type LogPlan = {
    * keys.
    */
   readonly hasScenarios: boolean
-  readonly hasRestores: boolean
+  /** Whether the log is compared with the reference model, which lacks some scenarios. */
+  readonly hasModel: boolean
   /**
    * The command version that all members understand at this index. An `expire` activates the rules of that
    * version.
@@ -118,11 +119,11 @@ export class LogWriter implements AsyncDisposable {
   }
 
   async write(): Promise<RecordedLog> {
-    const { hasScenarios, hasRestores } = this.#plan
+    const { hasScenarios, hasModel } = this.#plan
     const length = hasScenarios ? entriesOfLog.scenarios : entriesOfLog.plain
     await this.#recordObservation([], false)
     for await (const commands of hasScenarios
-      ? new Scenarios(this.#random, this.state).all(hasRestores)
+      ? new Scenarios(this.#random, this.state).all(hasModel)
       : this.#independentCommands()) {
       const applied = await this.#append(commands)
       const isLast = this.#entries.length === length

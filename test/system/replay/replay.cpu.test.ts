@@ -23,6 +23,8 @@ describe('replaying a generated log', () => {
       /^idempotency keys/,
       /^lease.* of a subject/,
       /sessions of a subject/,
+      /^keys of a user/,
+      /^bytes of a user/,
       /^restored/,
       /^a power cut within/,
     ])

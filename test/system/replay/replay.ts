@@ -50,14 +50,14 @@ export async function replay(seed: number): Promise<Replayed> {
   const earlier = hasScenarios ? featureVersions.largeRanges : featureVersions.versionedRules
   const version = random.happens(hasScenarios ? 0.1 : 0.5) ? earlier : commandVersion
   const upgradedAt = version === commandVersion ? 0 : random.below(2 * entriesOfLog.plain)
-  // The reference model has no restore, no history budget, and no purge in several steps.
+  // The reference model has no restore, no quotas of users, no history budget, and no purge in several steps.
   const hasModel = hasScenarios && random.happens(0.3)
   const comparesWithoutTombstones = hasScenarios && !hasModel && random.happens(0.7)
   const drawn = drawCluster(random, version, hasScenarios)
   const plan: LogPlan = {
     cluster: hasModel ? { ...drawn, limits: withinModel(drawn.limits) } : drawn,
     hasScenarios,
-    hasRestores: !hasModel,
+    hasModel,
     understood: (index) => (index > upgradedAt ? commandVersion : version),
     adapt: (command) => {
       if (hasModel) return typesMissingInModel.includes(command.type) ? del('none') : command
@@ -118,7 +118,7 @@ export async function replayOnRelease(seed: number, { Machine, version }: Releas
       ? cluster
       : { ...cluster, bootstrapRecord: { ...cluster.bootstrapRecord, commandVersion } },
     hasScenarios,
-    hasRestores: true,
+    hasModel: false,
     understood: () => (isExact ? version : commandVersion),
     adapt: (command) => {
       if (isExact) return readable(command)

@@ -77,7 +77,7 @@ export class Scenarios {
    * Yields random scenarios without end. In between it adds `collectRange` commands at a random rate, as the
    * leader would.
    */
-  async *all(withRestores: boolean): Scenario {
+  async *all(hasModel: boolean): Scenario {
     const kinds = [
       'range',
       'range',
@@ -85,7 +85,7 @@ export class Scenarios {
       'arbitrary',
       'team',
       'subjects',
-      withRestores ? 'restore' : 'range',
+      ...(hasModel ? (['range'] as const) : (['restore', 'quotas'] as const)),
     ] as const
     const random = this.#random
     const collectRate = random.pick([0.1, 0.4, 0.9])
@@ -215,6 +215,44 @@ export class Scenarios {
       ]
       if (random.happens(0.3))
         yield [{ type: 'expireLogins', token: minter, names, forget: random.pick([1, 50]) }]
+    }
+  }
+
+  /**
+   * Lets users write while their quotas and prefixes change, and while other commands add and remove their
+   * keys. A refusal names the usage, so it shows a member whose cached count is wrong.
+   */
+  async *quotas(): Scenario {
+    const random = this.#random
+    const access = yield* this.#pickStore()
+    const { store } = access
+    const grants = ['default', 'other'].map((store) => ({ store, access: 'read-write' }) as const)
+    const principal = { type: 'component', grants, mint: true } as const
+    const rule = { name: 'rule', hash: 'rule'.padEnd(43, '_'), principal }
+    yield [{ type: 'mintToken', token: admin, minted: rule }]
+    yield* this.#fill(access)
+    const others = this.#commandSource(access)
+    const types = interferingTypes.filter((type) => type !== 'writeSet' || store === 'default')
+    for (let left = 3; left > 0; left--) {
+      const quota = { maxKeys: random.pick([1, 6, 30, 30]), maxBytes: random.pick([1, 1, 3000]) }
+      const prefixes = random.shuffled(['', 'a/1', ...folders]).slice(0, 3)
+      const token = store === 'self' ? access.token : `user-${this.#nameCounter++}`.padEnd(43, '_')
+      const login = { name: 'user', hash: token, ttl: 1000, quota }
+      const ownGrants = prefixes.map((prefix) => ({ store, access: 'read-write', prefix }) as const)
+      const probes = prefixes.map((prefix) => set(`${prefix}+`, 'v'.repeat(1000), { store, token }))
+      const user = this.#commandSource({ store, token })
+      const draw = async (): Promise<Command> => {
+        const command = await random.pick([user, others]).of(random.pick(types))
+        return command.type === 'writeSet' ? { ...command, token } : command
+      }
+      yield [
+        store === 'self'
+          ? { type: 'updateApp', token: admin, app: appToken.principal.app, changes: { userQuota: quota } }
+          : { type: 'logIn', token: rule.hash, grants: ownGrants, ...login },
+        ...probes,
+        ...(random.happens(0.2) ? [this.#prefixTransaction(access)] : []),
+      ]
+      yield [...(await this.#drawCommands(8, draw)), ...probes]
     }
   }
 
