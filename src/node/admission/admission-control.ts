@@ -6,7 +6,14 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { mayBeExpensive } from '../../store/command-costs.ts'
+import {
+  isEvaluateCommand,
+  isKeyCommand,
+  isMultiKeyWrite,
+  tokenHashOf,
+} from '../../store/commands/commands.ts'
 import { supports } from '../../store/model/features.ts'
+import { namespaceOf, selfStoreName } from '../../store/model/namespaces.ts'
 import type { RowNameRange } from '../../store/rows/tombstone.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { maxPrefetchedRanges } from '../model/peer-messages.ts'
@@ -15,7 +22,7 @@ import type { PeerRequest } from '../transport.ts'
 import { RefusedCommands } from '../writes/call-order.ts'
 import { type CommandResults, type EncodedCommands, failAll, failureOf } from '../writes/calls.ts'
 import { AdmissionQueue, type ExpensiveCommand, overloadedError } from './admission-queue.ts'
-import { BulkWindow } from './bulk-window.ts'
+import { BulkWindow, minBulkKeys, minWindowKeys } from './bulk-window.ts'
 import { SessionOrder } from './session-order.ts'
 
 /**
@@ -27,6 +34,9 @@ const maxWaitAfterUnknownOutcomeMs = 10_000
 
 /** Of a call's commands that read values, only this many can count as cheap, because their work adds up. */
 const maxCheapCommandsPerCall = 15
+
+/** In the bulk window, this many bytes from a user with a quota count as one key. */
+const userBytesPerKey = 128
 
 /** An expensive command, and its position in its call. */
 type ExpensivePart = ExpensiveCommand & { readonly position: number }
@@ -85,7 +95,8 @@ export class AdmissionControl {
   /**
    * Proposes the commands of one call as soon as they may enter the log. Settles like `NodeApi.executeMany`.
    */
-  execute(commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
+  execute(commands: EncodedCommands, callOptions: WaitOptions): Promise<CommandResults> {
+    const options = this.#withBytesOfUser(commands, callOptions)
     const expensiveParts = this.#expensivePartsOf(commands)
     if (
       expensiveParts.length > 0 ||
@@ -101,6 +112,29 @@ export class AdmissionControl {
     if (this.#closeError !== undefined) return
     this.#options.onEnqueue()
     await this.#window.waitForRoom(options)
+  }
+
+  /**
+   * Makes a large call of a user with a quota count in the bulk window, where other users can overtake it. Only
+   * apply checks the quota, so the user could otherwise fill the log with writes that will be refused.
+   */
+  #withBytesOfUser(commands: EncodedCommands, options: WaitOptions): WaitOptions {
+    let bytes = 0
+    for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
+    // The count is capped, because an applied call widens the window by its count.
+    const keysForBytes = Math.min(Math.floor(bytes / userBytesPerKey), minWindowKeys)
+    const keyCount = Math.max(options.keyCount ?? 0, keysForBytes)
+    const first = keyCount < minBulkKeys ? undefined : commands.find((one) => one instanceof Uint8Array)
+    // A write set must not wait, because its script holds locks on keys.
+    if (first === undefined || !(isKeyCommand(first) || isMultiKeyWrite(first) || isEvaluateCommand(first)))
+      return options
+    const catalog = this.#options.machine()?.catalog
+    const token = catalog?.token(tokenHashOf(first))
+    const quota =
+      token?.principal.type === 'app'
+        ? catalog?.store(namespaceOf(token.principal, selfStoreName))?.userQuota
+        : token?.quota
+    return quota === undefined ? options : { ...options, keyCount, team: token?.name }
   }
 
   #expensivePartsOf(commands: EncodedCommands): readonly ExpensivePart[] {

@@ -30,13 +30,13 @@ type WaitingCall = {
 }
 
 /** A call with fewer keys never waits here, so a flood delays it only by the window. */
-const minBulkKeys = 50
+export const minBulkKeys = 50
 
 /**
  * The window has this many keys, plus those that were applied in about the last `windowMs`. So it grows until
  * a write takes longer than that time, however fast or distant the members are.
  */
-const minWindowKeys = 5000
+export const minWindowKeys = 5000
 const windowMs = 500
 
 /**

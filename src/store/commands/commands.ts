@@ -124,6 +124,12 @@ export function hasOperation(transaction: Uint8Array, types: readonly Operation[
   )
 }
 
+/** Returns the token's hash in an encoded write or `evaluate`, without decoding the other fields. */
+export function tokenHashOf(bytes: Uint8Array): string {
+  // The token follows the array header, the version and the type.
+  return new FieldCursor(asBuffer(bytes), 3, bytes.length, false).readText()
+}
+
 /** Whether an encoded command is a transaction or a range delete. */
 export function isMultiKeyWrite(bytes: Uint8Array): boolean {
   const type = commandTypeOf(bytes)

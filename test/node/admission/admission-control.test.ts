@@ -37,10 +37,20 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
       ? { work: admissionWorkLimit, largeDeletedRanges: [{ from: 'a', to: 'b' }] }
       : { work: admissionWorkLimit / 4, largeDeletedRanges: [] }
   const costs = { isShortOfTombstones, isCheap: () => false, measure }
+  const quota = { maxKeys: 1, maxBytes: 1 }
+  const users: Record<string, object> = {
+    ann: { ...tokens.minter, name: 'ann', quota },
+    eve: { ...tokens.minter, name: 'eve', quota },
+    bot: { name: 'bot', principal: { type: 'app', app: 'todo', holder: { type: 'bot', id: 'b' } } },
+  }
+  const catalog = {
+    token: (hash: string) => users[hash] ?? tokens.admin,
+    store: () => ({ userQuota: quota }),
+  }
   const control = new AdmissionControl({
     maxWaiting: 100,
     maxBytes,
-    machine: () => ({ catalog: { token: () => tokens.admin }, costs }) as unknown as StateMachine,
+    machine: () => ({ catalog, costs }) as unknown as StateMachine,
     propose: async (commands) => {
       const names = commands.flatMap((one) => (one instanceof Uint8Array ? nameOf(decodeCommand(one)) : []))
       proposed.push(names.join(' '))
@@ -204,6 +214,21 @@ describe('a flood of bulk writes', () => {
     await nextTurn()
     expect(proposed).toEqual([...'01234abc'])
   })
+
+  it.each(['eve', 'bot'])(
+    'includes the large values of %s, who has a quota, and others overtake it',
+    async (user) => {
+      const { proposed, execute, apply } = setUp()
+      const write = (token: string) =>
+        void execute([set(token, 'v'.repeat(128_000), { token })], { team: 'users' })
+      for (let n = 0; n < 8; n++) write(user)
+      for (const token of ['ann', 'admin', 'admin']) write(token)
+      await nextTurn()
+      expect(proposed).toEqual([...Array(5).fill(user), 'ann', 'admin', 'admin'])
+      await apply()
+      expect(proposed.at(-1)).toBe(user)
+    },
+  )
 
   it('from many teams fills at most twice the window', async () => {
     const { proposed, inLog, load } = setUp()
