@@ -57,7 +57,10 @@ describe('a random log with leases and quotas', () => {
       answers
         .flat()
         .some(
-          ({ outcome }) => outcome.type === 'committed' && Buffer.compare(outcome.reply, appendReply) === 0,
+          ({ outcome }) =>
+            outcome.type === 'committed' &&
+            outcome.reply !== undefined &&
+            Buffer.compare(outcome.reply, appendReply) === 0,
         ),
     )
     expect(withAppend.length).toBeGreaterThan(20)
