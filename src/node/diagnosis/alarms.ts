@@ -8,6 +8,8 @@ type AlarmRule = Pick<SafeFinding, 'problem' | 'dataAtRisk'> & {
   readonly alarm: RegExp
   /** The advice for the operator; undefined if the member recovers by itself. */
   readonly advice?: string
+  /** Advice that can lose data, and its condition. */
+  readonly lastResort?: { readonly condition: string; readonly advice: string }
 }
 
 /** The first rule that matches an alarm applies. */
@@ -17,7 +19,11 @@ const alarmRules: readonly AlarmRule[] = [
     problem: 'states-differ',
     dataAtRisk: 'One of the states is wrong, so some reads may return wrong values.',
     advice:
-      'Take a backup, and start the members that are down. If this lasts, compare stale reads of recent writes at each member. Stop the wrong one, delete only its directory state-N, and start it.',
+      'Take a backup, and start the members that are down. If this lasts, compare stale reads of recent writes at each member.',
+    lastResort: {
+      condition: 'that comparison has shown which member is wrong',
+      advice: 'Stop the wrong member, delete only its directory state-N, and start it.',
+    },
   },
   { alarm: /^its disk has /, problem: 'disk-full', advice: 'Free space on that disk, or delete keys.' },
   { alarm: /^its disk is slow/, problem: 'disk-slow', advice: 'Check that disk, and what else uses it.' },
@@ -41,13 +47,17 @@ const alarmRules: readonly AlarmRule[] = [
 
 export function alarmFinding(id: string, alarm: string): SafeFinding {
   const fallbackRule: Omit<AlarmRule, 'alarm'> = { problem: 'alarm', advice: `Read the log of ${id}.` }
-  const { problem, dataAtRisk, advice } = alarmRules.find((rule) => rule.alarm.test(alarm)) ?? fallbackRule
+  const { problem, dataAtRisk, advice, lastResort } =
+    alarmRules.find((rule) => rule.alarm.test(alarm)) ?? fallbackRule
   return {
     problem,
     members: [id],
     summary: `${id}: ${withFullStop(alarm)}`,
     ...(dataAtRisk !== undefined && { dataAtRisk }),
     steps: [advice === undefined ? waitStep(`Wait, because ${id} repairs itself.`) : checkStep([id], advice)],
+    ...(lastResort && {
+      ifLost: { members: [id], condition: lastResort.condition, steps: [checkStep([id], lastResort.advice)] },
+    }),
   }
 }
 

@@ -226,7 +226,7 @@ function describeMissingVotes(
   const voters = members.filter(({ voter }) => voter)
   const voterNames = joinNames(idsOf(unadmittedVoters))
   if (unadmittedVoters.length > 0 && runsOnOlderCopy(members)) {
-    return `The only voter ${voterNames} runs on an older copy of its data, so it may not vote: ${voters[0]?.report?.witness} has later writes.`
+    return `The only voter ${voterNames} runs on an older copy of its data, so it may not vote: ${voters[0]?.report?.witness} has later writes. A return to the later data loses any writes that ${voterNames} accepted on the copy.`
   }
   const downIds = idsOf(voters.filter((member) => !isMemberReachable(member)))
   const causes = [

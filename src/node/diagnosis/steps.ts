@@ -17,7 +17,7 @@ export function checkStep(members: readonly string[], text: string, command?: st
 
 /**
  * Returns the step for nodes that seem to have lost data, which may only be in another place.
- * Never use it for a node that has served since, because that node would lose its new writes.
+ * A node that has served since would lose its new writes, so its finding must say that, or omit this step.
  */
 export function mountStep(members: readonly string[]): HarmlessStep {
   const text = `Check on ${joinNames(members)} that the volume is mounted, and that the node uses the right data directory. If not, stop the node, correct that, and start it.`

@@ -109,7 +109,7 @@ export class DivergenceMonitor {
     } else if (result.type === 'disputed') {
       const message =
         `the members' states differ at entry ${result.index}, and no majority of them agrees, so neither this state nor that of ` +
-        `${result.peers.map(name).join(', ')} is copied: stop the wrong member, delete its directory state-N, and start it`
+        `${result.peers.map(name).join(', ')} is copied`
       if (this.#digestDispute === undefined) logger.error(message)
       const lastStatusAt = this.#digestDispute?.lastStatusAt ?? this.#options.clock.monotonic()
       this.#digestDispute = { alarm: message, peers: new Set(result.peers), lastStatusAt }

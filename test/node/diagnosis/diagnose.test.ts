@@ -72,6 +72,17 @@ describe("the diagnosis of a cluster's problems", () => {
     expect(diagnose(factsOf([up('n1'), up('n2'), up('r1')], withLeader))).toEqual([])
   })
 
+  it('advises deleting a disputed state only under a condition', () => {
+    const disputed = { ...up('n2'), alarms: ["the members' states differ"] }
+    const findings = diagnose(factsOf([up('n1'), disputed], withLeader))
+    expect(
+      findings
+        .map(findingText)
+        .join()
+        .match(/Only if|delete/g),
+    ).toEqual(['Only if', 'delete'])
+  })
+
   // biome-ignore format: a table
   it.each<[string, DiagnosisFacts, string, string, string?]>([
     ['a member is down', factsOf([up('n1'), up('n2'), down('n3')], withLeader), 'member-down', 'start n3', 'replace n3 newKey, start n3'],

@@ -68,7 +68,7 @@ it(
       .node(leader)
       .cluster()
       .members.find(({ self }) => self)
-    expect(own?.alarms).toEqual([expect.stringContaining('delete its directory state-N')])
+    expect(own?.alarms).toEqual([expect.stringContaining('no majority of them agrees')])
 
     await cluster.crash(faulty)
     await remove(cluster, faulty, /^state-/)
