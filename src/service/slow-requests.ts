@@ -1,6 +1,7 @@
 // Writes a log line for a slow request, with the phase in which it waited. The lines have no keys or values.
 
 import type { WriteTiming } from '../node/node-api.ts'
+import { isName } from '../store/model/names.ts'
 import type { Logger } from './listening.ts'
 
 /** A larger request is not timed for the alert, because its duration depends on its size. */
@@ -76,8 +77,10 @@ export class SlowRequestLog {
       return
     }
     tokens.push(request.token)
+    // The store of a batch is unchecked text from its body, of any length.
+    const store = isName(request.store ?? '') ? request.store : undefined
     this.#logger.info(
-      { ...request, ...(this.#skipped > 0 && { skipped: this.#skipped }) },
+      { ...request, store, ...(this.#skipped > 0 && { skipped: this.#skipped }) },
       'a request was slow',
     )
     this.#skipped = 0

@@ -28,6 +28,19 @@ it('limits the lines of a flood, and leaves room for other tokens', () => {
   expect(info.mock.lastCall?.[0]).toMatchObject({ token: 'flood', skipped: 93 })
 })
 
+it('logs no text that a client has sent in place of a store', () => {
+  const info = vi.fn()
+  const request = {
+    operation: 'POST /v1/batch',
+    operations: 1,
+    store: 'x'.repeat(64),
+    token: 'shop',
+    bytes: 1,
+  }
+  new SlowRequestLog({ ...listeningLogger(), info }).add({ ...request, ...waitsOf(400, {}) }, 0)
+  expect(info.mock.lastCall?.[0]).toMatchObject({ store: undefined })
+})
+
 it('logs and counts a slow batch, without its keys and values', async () => {
   const info = vi.fn()
   const { as, node } = await startApiFixture({ logger: { ...listeningLogger(), info } })
