@@ -242,6 +242,17 @@ describe('a flood of bulk writes', () => {
     expect(proposed).toHaveLength(11)
   })
 
+  it('lets no request overtake a request of its own team that waits to be decoded', async () => {
+    const { control, inLog, load } = setUp()
+    void load(5, { team: 'import' })
+    void load(1, { team: 'shop' })
+    void control.waitForBulkRoom({ deadline: 5000, team: 'shop' })
+    inLog.pop()?.(new TrivetError('no-leader', 'No leader'))
+    await nextTurn()
+    void control.waitForBulkRoom({ deadline: 5000, team: 'shop' })
+    expect(control.waitingCount).toBe(2)
+  })
+
   it('lets a team overtake again once its waiting call has hung up', async () => {
     const { proposed, inLog, load } = setUp()
     const client = new AbortController()

@@ -215,3 +215,15 @@ it(
     expect(leader.proposed).toHaveLength(10)
   }),
 )
+
+it(
+  'proposes no more steps after a burst of writes, while earlier steps leave the log',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 100, commitMs: 100 })
+    leader.onApplied = () => {
+      if (leader.proposed.length > 1) leader.writtenKeyCount = 1000
+    }
+    await leader.collect()
+    expect(leader.proposed).toHaveLength(1 + leader.mostInLog)
+  }),
+)
