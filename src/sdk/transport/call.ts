@@ -108,6 +108,7 @@ export class Call {
   #state: CallState = { type: 'getting-secret' }
   #credential: Credential
   #renewCredential: (() => Promise<Credential>) | undefined
+  #renewedCredential: Promise<Credential> | undefined
   /** True if the call has waited since it got its secret, so the token function may have a newer secret. */
   #hasWaited = false
   #wasAttempted = false
@@ -200,14 +201,16 @@ export class Call {
 
   /**
    * Asks the token function for a new secret, after a node has refused the current one. A call does that only
-   * once, and only if the function may have a newer secret. Otherwise returns undefined.
+   * once, and gives the same result to each of its refused attempts. Returns undefined if the function cannot
+   * have a newer secret.
    */
   renewCredential(credentials: Pick<Credentials, 'recordRefusal'>): Promise<Credential> | undefined {
     const renew = this.#renewCredential
-    if (renew === undefined || !(credentials.recordRefusal(this.#credential) || this.#hasWaited))
-      return undefined
-    this.#renewCredential = undefined
-    return renew()
+    if (renew !== undefined && (credentials.recordRefusal(this.#credential) || this.#hasWaited)) {
+      this.#renewCredential = undefined
+      this.#renewedCredential = renew()
+    }
+    return this.#renewedCredential
   }
 
   /** Gives a write its id if one is free. Returns false if the write must wait for an id. */

@@ -95,7 +95,13 @@ export const events = {
         {
           'in time': [],
           late: ['unauthenticated', 'outcome-unknown'],
-          'of another token': ['outcome-unknown', 'no-such-lease', 'access-denied'],
+          // The revocation can overtake a first attempt, and only a call that has waited asks for a new secret.
+          'of another token': [
+            'outcome-unknown',
+            'no-such-lease',
+            'access-denied',
+            ...(revokes ? (['unauthenticated'] as const) : []),
+          ],
         } as const
       )[way],
       // A lease belongs to the token that created it.

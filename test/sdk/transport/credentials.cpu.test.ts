@@ -166,3 +166,28 @@ describe('a slow token function', () => {
       expect(paths).toEqual([])
     }))
 })
+
+it('a write continues with the new secret, even if several of its attempts had the revoked one', () =>
+  simulate({ seed: 1 }, async (cluster) => {
+    const admin = cluster.client('admin')
+    let { secret } = await admin.mintToken({ name: 'shop', stores: ['default'] })
+    const delivery = Promise.withResolvers<void>()
+    let attemptCount = 0
+    await using client = connect({
+      endpoints: cluster.endpoints,
+      discover: false,
+      token: () => secret,
+      fetch: async (url, init) => {
+        const response = await fetch(url, init)
+        if (response.status === 401 && ++attemptCount === 2) {
+          secret = rotated.secret
+          delivery.resolve()
+        }
+        await (response.status === 401 ? delivery.promise : delay(100))
+        return response
+      },
+    })
+    await client.store('default').increment('sold')
+    const rotated = await admin.rotateToken('shop')
+    expect([await client.store('default').increment('sold'), attemptCount]).toEqual([2n, 2])
+  }))
