@@ -37,8 +37,8 @@ it.each(['deleted', 'expired'])(
     else
       for (const _ of [1, 2])
         await machine.runAt(time, { type: 'expire', ...(await state.garbage.findExpiredItems(time, 1000)) })
-    now = 10_000
-    state.maintain({ isLow: false, freeBytes: 2 ** 40 })
+    // The first tick sees a burst of writes, and leaves the compaction to the second.
+    for (now of [10_000, 11_000]) state.maintain({ isLow: false, freeBytes: 2 ** 40 })
     const last = tableRange('records').lt
     await eventually(async () => {
       expect(await level.tables?.bytesIn({ first: Buffer.of(0), last })).toBeGreaterThan(0)
