@@ -55,9 +55,12 @@ export async function confirmHistoryLoss(
     )
 }
 
-/** The question goes to standard error. If that is redirected, the command would wait without a visible reason. */
-function shouldAsk({ yes }: ErasureFlags): boolean {
-  return yes !== true && process.stdin.isTTY && process.stderr.isTTY
+/**
+ * The question goes to standard error. If that is redirected, the command would wait without a visible reason.
+ * `--history none` asks even then, because users of released versions rely on its question.
+ */
+function shouldAsk({ yes, history }: ErasureFlags): boolean {
+  return yes !== true && process.stdin.isTTY && (process.stderr.isTTY || history === 'none')
 }
 
 function historyTextOf({ history, historyUsedBytes }: Contents): string | undefined {
