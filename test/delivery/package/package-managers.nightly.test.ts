@@ -1,16 +1,18 @@
-// Follows the README's installation with the latest npm, pnpm, Yarn and Bun, whose defaults keep changing.
+// Follows docs/installing.md with the latest npm, pnpm, Yarn and Bun, whose defaults keep changing.
 
 import { mkdir, mkdtemp, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
-import { blocksOf } from '../../support/manual-blocks.ts'
+import { textOf } from '../../support/manual-blocks.ts'
 import { commitAll, root, run, works } from './package-user.ts'
 
 const folder = await mkdtemp(join(tmpdir(), 'trivet-managers-'))
 const clone = join(folder, 'trivet')
-const [byTarball, byGit] = blocksOf('README.md').filter(({ section }) => section === 'Install')
-const readme = await readFile(join(root, 'README.md'), 'utf8')
+const page = 'docs/installing.md'
+const byTarball = textOf(page, 'From a tarball', 'sh')
+const byGit = textOf(page, 'From a git URL', 'sh')
+const markdown = await readFile(join(root, page), 'utf8')
 const env = {
   ...process.env,
   PATH: [join(folder, 'tools/node_modules/.bin'), dirname(process.execPath), process.env['PATH']].join(
@@ -30,10 +32,10 @@ async function inNewProject(name: string, script: string, manifest = {}): Promis
   return cwd
 }
 
-/** Reads a package manager's row of the README's table. */
+/** Reads a package manager's row of the page's table. */
 function rowOf(manager: string) {
   const row = new RegExp(`^\\| \`(${manager} add .*?)\` +\\| (?:none|\`(.*?)\` in \`(.*?)\`)`, 'm')
-  const [, command, setting, file] = row.exec(readme) ?? expect.fail(`The README has no row for ${manager}`)
+  const [, command, setting, file] = row.exec(markdown) ?? expect.fail(`${page} has no row for ${manager}`)
   return { command, configure: file === undefined ? '' : `echo '${setting}' > ${file}` }
 }
 
@@ -43,13 +45,13 @@ beforeAll(async () => {
     allowScripts: { bun: true, pnpm: true },
   })
   // This also builds the tarball for the other package managers.
-  await inNewProject('npm', `${byTarball?.text}`)
+  await inNewProject('npm', byTarball)
 })
 
 it('npm builds and installs the tarball', () => works(join(folder, 'npm')))
 
 it('npm installs from a git URL', async () => {
-  await works(await inNewProject('git', `${byGit?.text.replace('/path/to/trivet', clone)}`))
+  await works(await inNewProject('git', byGit.replace('/path/to/trivet', clone)))
 })
 
 it.each(['pnpm', 'yarn', 'bun'])('%s installs the tarball', async (manager) => {
