@@ -95,7 +95,7 @@ export class HistoryReads {
 
   /**
    * Looks up the values that these versions of keys had, for the watch log. The watch log keeps no copy of a
-   * replaced value that the store's history has (`WatchLogSource.historyValues`).
+   * replaced value that the store's history has (`WatchLogSource.findValuesInHistory`).
    */
   async writtenValues(
     store: number,
