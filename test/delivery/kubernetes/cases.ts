@@ -44,8 +44,8 @@ export type CaseName = keyof typeof cases
 /** For each case, the earlier release whose image it needs in addition to the current image. */
 export const releaseOfCase: Partial<Record<CaseName, Release>> = {
   upgrade: releases['0.2.0'],
-  rollback: releases['0.4.0'],
-  failure: releases['0.4.0'],
+  rollback: releases['0.5.0'],
+  failure: releases['0.5.0'],
   rotation: releases['0.3.0'],
   aliases: releases['0.3.0'],
 }

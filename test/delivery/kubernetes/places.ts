@@ -28,7 +28,7 @@ export type Release = { readonly commit: string; readonly checkout: string; read
 export const releases = {
   '0.2.0': release('fb09df3'),
   '0.3.0': release('4f6db1e7'),
-  '0.4.0': release('c5e76142'),
+  '0.5.0': release('9b263ad3'),
 } as const
 
 function release(commit: string): Release {

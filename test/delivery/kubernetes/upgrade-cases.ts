@@ -12,8 +12,8 @@ import { $, say, until } from './commands.ts'
 import type { Installation } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
-const previous = releases['0.4.0']
-const previousCommandVersion = 9
+const previous = releases['0.5.0']
+const previousCommandVersion = 10
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 
