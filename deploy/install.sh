@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs Trivet on the machines of nodes, over ssh as root, and starts each node as a service of systemd.
 #
-#   sh install.sh trivet-0.5.0.tgz n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+#   sh install.sh trivet-0.6.0.tgz n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
 #
 # The node n1 gets cluster/cluster.yml, its key in cluster/n1 and its certificate in tls/n1. The nodes of a new cluster need
 # TRIVET_ADMIN_TOKEN too. TRIVET_HOLD_UPGRADE is passed on if it is set. Stops at the first command that fails, and can be run again.

@@ -46,7 +46,7 @@ case "$(basename "$0") ${1:-}" in
     [ "$1" != -pr ] || shift
     cp -pr "${@:1:$#-1}" "$(printf '%s' "${target#*:}" | there "$host")"
     ;;
-  'npm pack') touch trivet-0.5.0.tgz ;;
+  'npm pack') touch trivet-0.6.0.tgz ;;
   'npm install') [ -e "${!#}" ] ;;
   'systemctl start') start ;;
   'systemctl restart') stop TERM && start ;;
