@@ -1,5 +1,5 @@
-// Defines which of the node's stats Prometheus sees, and under which names. `docs/operating.md` says which
-// metrics to monitor.
+// Defines which of the node's stats Prometheus sees, and under which names. `docs/reference/metrics.md` says
+// which metrics to monitor.
 
 import type { NodeMetrics, QueueLevel } from '../../node/node-api.ts'
 import type { NodeStats } from '../../service/status.ts'

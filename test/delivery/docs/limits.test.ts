@@ -157,7 +157,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
 })
 
 it("the docs' example limits for a user with a 1% share equal 1% of the limits in the source", () => {
-  expectRows(read('docs/reference/shares.md'), {
+  expectRows(read('docs/reference/limits.md'), {
     resource: [1],
     'number of leases': [onePercent(leases['leases of a token'])],
     'keys on leases': [onePercent(leases['leased keys of a token'])],

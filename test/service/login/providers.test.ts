@@ -1,4 +1,4 @@
-// Tests the example rules of docs/login.md, each with JWTs in the shape that its provider documents. The keys
+// Tests the example rules of the manual, each with JWTs in the shape that its provider documents. The keys
 // come from a stand-in issuer on loopback.
 
 import { describe, expect, it } from 'vitest'
@@ -154,8 +154,8 @@ const providers: Readonly<Record<string, Provider>> = {
 
 const printed = printedRules()
 
-it('has test JWTs for every provider in docs/login.md', () => {
-  expect([...printed.keys()]).toEqual(Object.keys(providers))
+it('has test JWTs for every provider in the manual', () => {
+  expect([...printed.keys()].sort()).toEqual(Object.keys(providers).sort())
 })
 
 describe.each(Object.entries(providers))('the rule for %s', (name, { admitted, refused }) => {
