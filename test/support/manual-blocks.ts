@@ -63,7 +63,8 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   'test/system/integration/deploying.cluster.test.ts': [
     { page: 'docs/deploying.md' },
     { page: 'docs/operating.md', headings: ["Check the cluster's health", 'Restart a node', 'Members'] },
-    { page: 'docs/reference/volume-snapshots.md', headings: ['Under the systemd service'] },
+    { page: 'docs/recovery.md', headings: ['Replace a machine', 'Under the systemd service'] },
+    { page: 'docs/upgrading.md' },
     { page: 'docs/troubleshooting.md', headings: ['A node is not ready'] },
   ],
   'test/system/integration/mattermost-and-spin.cluster.test.ts': [
@@ -84,6 +85,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/recipes.md' },
     { page: 'docs/troubleshooting.md' },
     { page: 'docs/operating.md' },
+    { page: 'docs/recovery.md' },
     { page: 'docs/reference/command-line.md' },
     { page: 'docs/testing-your-service.md' },
   ],

@@ -37,6 +37,7 @@ const specialPages: Readonly<Record<string, (blocks: readonly Block[], node: Nod
   'docs/login.md': followLogin,
   'docs/migrating.md': followMigrating,
   'docs/operating.md': followOperating,
+  'docs/recovery.md': followRecovery,
   'docs/spin.md': followSpin,
 }
 
@@ -100,6 +101,11 @@ async function followOperating(blocks: readonly Block[], node: Node): Promise<vo
   // The page on security has created this store.
   await admin.store('carts').set('eu/7', 'pear')
   await admin.store('carts').set('eu/8', 'plum')
+  await follow(blocks, node)
+}
+
+/** Restores the backup that the page on operating has taken. */
+async function followRecovery(blocks: readonly Block[], node: Node): Promise<void> {
   const mistake = '(trivet delete eu/7 --store carts; trivet set eu/8 fig --store carts) > /dev/null 2>&1\n'
   const isFullRestore = ({ text }: Block): boolean => /^trivet restore \S+$/m.test(text)
   await follow(

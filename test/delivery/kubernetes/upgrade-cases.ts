@@ -1,5 +1,5 @@
-// Test cases that upgrade from an earlier release and roll back. They follow "Upgrade and roll back" in
-// docs/kubernetes.md.
+// Test cases that upgrade from an earlier release and roll back. They follow "Upgrade with Helm" in
+// docs/upgrading.md.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

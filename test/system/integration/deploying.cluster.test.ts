@@ -145,9 +145,10 @@ it("the deployment guide's steps add a machine as a voter", async () => {
   expect(await later('trivet get greeting --endpoint https://10.0.0.4:7001')).toBe('hello')
 })
 
-it("the deployment guide's steps replace a machine whose disk was emptied", async () => {
+it("the manual's steps replace a machine whose disk was emptied", async () => {
   await later('ssh root@10.0.0.2 "systemctl kill --signal=KILL trivet; rm -r /var/lib/trivet"')
-  expect(await later(commandsOf('Replace a machine'))).toMatch(/^n2 is a voter$/m)
+  const commands = take('docs/recovery.md', 'Replace a machine')
+  expect(await later(commands.join('\n'))).toMatch(/^n2 is a voter$/m)
   expect(await later('trivet get greeting --endpoint https://10.0.0.2:7001')).toBe('hello')
 })
 
@@ -202,15 +203,15 @@ it("the deployment guide's steps renew the certificates while a client writes, w
   for (const [at, expiry] of expiriesAfter.entries()) expect(expiry > (expiriesBefore[at] ?? '')).toBe(true)
 })
 
-it("the deployment guide's steps upgrade the nodes one by one with --hold-upgrade, and then remove the flag", async () => {
-  const stdout = await later(commandsOf('Upgrade'))
+it("the manual's steps upgrade the nodes one by one with --hold-upgrade, and then remove the flag", async () => {
+  const stdout = await later(take('docs/upgrading.md', 'Upgrade with systemd').join('\n'))
   expect(stdout.match(/"status":"ok"/g)).toHaveLength(6)
   // This cluster already has the newest command version, so the flag shows only in the first status.
   expect(stdout.match(/--hold-upgrade on/g)).toHaveLength(1)
 })
 
 it("the manual's steps restore a volume snapshot under the systemd service", async () => {
-  const [stop, ...rest] = take('docs/reference/volume-snapshots.md', 'Under the systemd service')
+  const [stop, ...rest] = take('docs/recovery.md', 'Under the systemd service')
   const snapshot = 'ssh root@10.0.0.3 cp -a /var/lib/trivet /tmp/snapshot'
   const putBack = 'ssh root@10.0.0.3 "rm -r /var/lib/trivet && mv /tmp/snapshot /var/lib/trivet"'
   await later([stop, snapshot, 'trivet set greeting later', putBack, ...rest].join('\n'))
@@ -292,6 +293,14 @@ it("the guide's single production node keeps its keys through a crash", async ()
   const stdout = await shell(script.join('\n').replaceAll('10.0.0.1', '10.0.0.5'))
   expect(stdout).toContain('trivet: n1 leads')
   expect(stdout).toMatch(/^alone$/m)
+})
+
+it("the guide's rehearsal with TLS gives each node a directory with all its files", async () => {
+  await shell(`mkdir ~/rehearsal && cd ~/rehearsal\n${commandsOf('Rehearse on one machine')}`)
+  for (const node of ['n1', 'n2', 'n3']) {
+    const files = await readdir(join(folder, 'rehearsal', node))
+    expect(files.toSorted()).toEqual(['cluster.yml', node, 'tls.crt', 'tls.key'])
+  }
 })
 
 it('the tests in this file have run every code block of the docs that is assigned to them', () => {
