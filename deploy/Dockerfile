@@ -17,9 +17,12 @@ RUN npm pack --loglevel warn && tar -xzf trivet-*.tgz --strip-components 1 -C /o
 
 FROM debian:bookworm-slim
 COPY --from=build /usr/local/bin/node /usr/local/bin/node
+COPY --from=build /usr/local/LICENSE /usr/local/share/doc/node/LICENSE
 # For backups to object storage. Debian's image has no CAs.
 COPY --from=rclone /usr/local/bin/rclone /usr/local/bin/rclone
 COPY --from=rclone /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+# The image of rclone does not contain its licence.
+COPY deploy/LICENSE.rclone /usr/local/share/doc/rclone/LICENSE
 COPY --from=build /opt/trivet /opt/trivet
 # A new volume inherits the owner of its mount point.
 RUN ln -s /opt/trivet/lib/node_modules/trivet/dist/cli/main.js /usr/local/bin/trivet \

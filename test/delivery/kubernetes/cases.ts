@@ -52,7 +52,7 @@ export const releaseOfCase: Partial<Record<CaseName, Release>> = {
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 
-/** Checks that the image has exactly the production packages of the lock file. */
+/** Checks that the image has exactly the production packages of the lock file, and the licences of its programs. */
 async function image(): Promise<void> {
   type Locked = {
     readonly version: string
@@ -68,7 +68,11 @@ async function image(): Promise<void> {
     )
     .map(([path, locked]) => `${path}@${locked.version}`)
   const container = (await $`buildah from --pull-never ${imageName(version)}`).trim()
-  const home = join((await $`buildah mount ${container}`).trim(), 'opt/trivet/lib/node_modules/trivet')
+  const mounted = (await $`buildah mount ${container}`).trim()
+  const home = join(mounted, 'opt/trivet/lib/node_modules/trivet')
+  assert.match(await readFile(join(home, 'LICENSE'), 'utf8'), /Apache License/)
+  assert.match(await readFile(join(mounted, 'usr/local/share/doc/node/LICENSE'), 'utf8'), /Node\.js/)
+  assert.match(await readFile(join(mounted, 'usr/local/share/doc/rclone/LICENSE'), 'utf8'), /Nick Craig-Wood/)
   const found: string[] = []
   for (const file of await readdir(home, { recursive: true })) {
     const [, path] = /^((?:.*\/)?node_modules\/(?:@[^/]+\/)?[^/]+)\/package\.json$/.exec(file) ?? []

@@ -1,19 +1,14 @@
 // Builds the unchanged deploy/Dockerfile with buildah. The sandbox cannot reach a registry, so this file
 // builds stand-ins for the base images.
 
-import { realpath } from 'node:fs/promises'
+import { realpath, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { $, run, say, words } from './commands.ts'
 import { downloads, work } from './places.ts'
 
 const debian = 'docker.io/library/debian:bookworm-slim'
 const node = 'docker.io/library/node:24-bookworm-slim'
-
-/**
- * The rclone images that the Dockerfile of 0.4.0 and the current Dockerfile use. Both stand-ins contain the
- * same downloaded rclone.
- */
-const rclones = ['docker.io/rclone/rclone:1.73.3', 'docker.io/rclone/rclone:1.76.1']
+const rclone = 'docker.io/rclone/rclone:1.76.1'
 
 /** The pause image, which provides the first process of every pod. */
 export const pauseImage = 'localhost/pause:1'
@@ -34,17 +29,17 @@ export async function buildBases(): Promise<void> {
   await derive(pauseImage, debian, async (container) => {
     await $`buildah config --entrypoint ${'["sleep", "infinity"]'} ${container}`
   })
-  for (const rclone of rclones)
-    await derive(rclone, 'scratch', async (container) => {
-      await $`buildah copy ${container} ${downloads.programs}/bin/rclone /usr/local/bin/rclone`
-      await $`buildah copy ${container} /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/`
-    })
+  await derive(rclone, 'scratch', async (container) => {
+    await $`buildah copy ${container} ${downloads.programs}/bin/rclone /usr/local/bin/rclone`
+    await $`buildah copy ${container} /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/`
+  })
   await derive(node, debian, async (container) => {
     const npm = join(await realpath((await $`which npm`).trim()), '../..')
     await $`buildah copy ${container} ${process.execPath} /usr/local/bin/node`
     await $`buildah copy ${container} ${npm} /usr/local/lib/node_modules/npm`
     const mounted = (await $`buildah mount ${container}`).trim()
     await $`ln -s ../lib/node_modules/npm/bin/npm-cli.js ${mounted}/usr/local/bin/npm`
+    await writeFile(join(mounted, 'usr/local/LICENSE'), 'A stand-in for the licence of Node.js.\n')
     // The image must use the same registry address, because npm's cache is keyed by it.
     const registry = `npm_config_registry=${process.env['npm_config_registry']}`
     await $`buildah config --env npm_config_offline=true --env ${registry} ${container}`
