@@ -52,6 +52,7 @@ export async function upgrade(trivet: Installation): Promise<void> {
  * no harm.
  */
 export async function rollback(trivet: Installation): Promise<void> {
+  const original = { wayBack: 'closed', commandVersion: previousCommandVersion, holders: [] }
   const held = {
     wayBack: 'open',
     commandVersion: previousCommandVersion,
@@ -60,19 +61,19 @@ export async function rollback(trivet: Installation): Promise<void> {
   const finished = { wayBack: 'closed', commandVersion, holders: [] }
   await trivet.installRelease(previous, 'readReplicas=1', 'config.threads=2')
   const load = await trivet.startLoad()
-  const expectStage = async (tag: string, status: Status | undefined): Promise<void> => {
+  const expectStage = async (tag: string, status: Status): Promise<void> => {
     await trivet.expectMembers(3, 1)
     await expectImage(trivet, tag)
     await expectStatus(trivet, status)
     await load.progress(50)
   }
-  await expectStage(previous.commit, undefined)
+  await expectStage(previous.commit, original)
 
   await trivet.upgrade('image.tag=', 'holdUpgrade=true')
   await expectStage(version, held)
   say('helm rollback')
   await trivet.helm`rollback trivet --wait --timeout 10m`
-  await expectStage(previous.commit, undefined)
+  await expectStage(previous.commit, original)
 
   await trivet.upgrade('image.tag=', 'holdUpgrade=true')
   await expectStage(version, held)
@@ -148,11 +149,10 @@ type Status = {
   readonly holders: readonly string[]
 }
 
-/** Waits until `trivet status` reports this upgrade status. The previous release reports none. */
-async function expectStatus(trivet: Installation, expected: Status | undefined): Promise<void> {
+/** Waits until `trivet status` reports this upgrade status. */
+async function expectStatus(trivet: Installation, expected: Status): Promise<void> {
   await until(`the status ${JSON.stringify(expected)}`, async () => {
     const { upgrade: actual } = JSON.parse(await trivet.exec('trivet-0', 'trivet status --json'))
-    if (expected === undefined) return assert.equal(actual, undefined)
     const holders = actual.holders.map(({ id }: { readonly id: string }) => id).sort()
     assert.deepEqual(holders, expected.holders)
     assert.partialDeepStrictEqual({ ...actual, holders }, expected)
