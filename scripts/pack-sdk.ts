@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util'
 type Package = {
   readonly version: string
   readonly license: string
+  readonly repository?: object
   readonly peerDependencies: Readonly<Record<string, string>>
   readonly peerDependenciesMeta: object
 }
@@ -95,7 +96,7 @@ function buildAndPack(): void {
 
 async function pack(): Promise<void> {
   const { rolldown } = await import('rolldown')
-  const { version, license, peerDependencies, peerDependenciesMeta }: Package = JSON.parse(
+  const { version, license, repository, peerDependencies, peerDependenciesMeta }: Package = JSON.parse(
     readFileSync(at('package.json'), 'utf8'),
   )
   const bundle = await rolldown({
@@ -137,6 +138,7 @@ async function pack(): Promise<void> {
     version,
     description: 'The client of Trivet, a strongly consistent, replicated key-value store.',
     license,
+    repository,
     type: 'module',
     engines: { node: '>=20.16' },
     exports: {

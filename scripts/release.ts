@@ -1,4 +1,5 @@
-// `npm run release`: builds the last commit into `release/VERSION`, and tries what it has built. It publishes nothing.
+// `npm run release -- [--repository URL] [--registry REGISTRY]`: builds the last commit into `release/VERSION`,
+// and tries what it has built. It publishes nothing.
 //
 // docs/internals/releasing.md has the whole procedure.
 
@@ -10,6 +11,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { freePorts } from '../test/support/ports.ts'
+import { type Addresses, imageOf, parseAddresses, writeAddresses } from './release-addresses.ts'
 import { checkVersions } from './release-versions.ts'
 
 const root = resolve(import.meta.dirname, '..')
@@ -45,10 +47,11 @@ function checkCheckout(): string {
 }
 
 /** Builds in a copy of the commit, so that neither an untracked file nor a stale node_modules can get into a package. */
-function build(source: string, files: string, version: string): void {
+function build(source: string, files: string, version: string, addresses: Addresses): void {
   mkdirSync(source)
   const archive = execFileSync('git', ['archive', 'HEAD'], { cwd: root, maxBuffer: 1e9 })
   execFileSync('tar', ['-x'], { cwd: source, input: archive })
+  writeAddresses(source, addresses)
   // Before `npm ci`, because users build it without the server's dependencies.
   run(source, process.execPath, 'scripts/pack-sdk.ts', '--destination', files)
   run(source, 'npm', 'ci', ...quiet)
@@ -100,10 +103,18 @@ async function tryPackages(project: string, files: string, version: string): Pro
   }
 }
 
-function tryChart(files: string, version: string): void {
+function checkRepository(project: string, repository: string): void {
+  for (const name of ['trivet', 'trivet-sdk']) {
+    const manifest = JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'), 'utf8'))
+    if (!manifest.repository?.url.includes(repository))
+      throw new Error(`The package ${name} must name the repository ${repository}.`)
+  }
+}
+
+function tryChart(files: string, version: string, image: string): void {
   const manifests = run(files, 'helm', 'template', 'trivet', `chart/trivet-${version}.tgz`)
-  if (!manifests.includes(`trivet:${version}`))
-    throw new Error(`The chart must run the image trivet:${version}.`)
+  if (!manifests.includes(`image: ${image}:${version}`))
+    throw new Error(`The chart must run the image ${image}:${version}.`)
 }
 
 /** In the format of `sha256sum --check`. */
@@ -123,6 +134,7 @@ function checksums(files: string): string {
 
 const scratch = mkdtempSync(join(tmpdir(), 'trivet-release-'))
 try {
+  const addresses = parseAddresses(process.argv.slice(2))
   const version = checkCheckout()
   const files = join(scratch, 'files')
   const target = join(root, 'release', version)
@@ -130,14 +142,19 @@ try {
   rmSync(target, { recursive: true, force: true })
   mkdirSync(files)
   say(`Building ${version} from ${run(root, 'git', 'rev-parse', '--short', 'HEAD')}`)
-  build(join(scratch, 'source'), files, version)
+  build(join(scratch, 'source'), files, version, addresses)
   say('Installing both packages, and writing to a node')
-  await tryPackages(join(scratch, 'project'), files, version)
-  tryChart(files, version)
+  const project = join(scratch, 'project')
+  await tryPackages(project, files, version)
+  if (addresses.repository !== undefined) checkRepository(project, addresses.repository)
+  tryChart(files, version, imageOf(addresses))
   const sums = checksums(files)
   writeFileSync(join(files, 'SHA256SUMS'), sums)
   cpSync(files, target, { recursive: true })
   say(`${sums}The files are in release/${version}. Nothing was published.`)
+  for (const [name, address] of Object.entries(addresses))
+    if (address === undefined)
+      say(`The files name no ${name}. Before you publish, build them with --${name}.`)
 } catch (error) {
   process.stderr.write(`${error instanceof Error ? error.message : String(error)}\n`)
   process.exitCode = 1
