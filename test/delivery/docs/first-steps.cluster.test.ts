@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { DevProcess } from '../../support/dev-process.ts'
 import { promised } from '../../support/doc-examples.ts'
-import { type Block, blocksOf, examplesFor, isRunnable } from '../../support/manual-blocks.ts'
+import { type Block, blocksOf, examplesFor, isRunnable, textOf } from '../../support/manual-blocks.ts'
 import { freePorts } from '../../support/ports.ts'
 
 const root = resolve(import.meta.dirname, '../../..')
@@ -63,14 +63,25 @@ function stepsOf(page: string): readonly Block[] {
 }
 
 it('the README and the getting-started guide begin with the npm commands that install and start Trivet', () => {
-  for (const page of ['README.md', 'docs/getting-started.md'])
-    expect(blocksOf(page).find(isRunnable)?.text).toMatch(/^(npm ci && npm (test|start)\b.*\n)+$/)
+  const firstCommands = (page: string) => blocksOf(page).find(isRunnable)?.text.replace(/ +#.*/g, '')
+  expect(firstCommands('README.md')).toBe('npm ci\nnpm start\nnpm test\n')
+  expect(firstCommands('docs/getting-started.md')).toBe('npm ci && npm start\n')
 })
 
-it("the README's commands print the output that their comments show", async () => {
+it("the README's commands for three machines are those of docs/deploying.md, in the same order", () => {
+  const quoted = textOf('README.md', 'Run it on three machines', 'sh').trimEnd().split('\n')
+  const guide = new Set(blocksOf('docs/deploying.md').flatMap(({ text }) => text.split('\n')))
+  expect([...guide].filter((line) => quoted.includes(line))).toEqual(quoted)
+})
+
+it("the README's curl commands and its program print the output that the page shows", async () => {
   const steps = stepsOf('README.md')
-  const outputs = await inOneShell(steps.map(({ text }) => `${saving('cart.ts', text)}npx node cart.ts\n`))
-  expect(outputs).toEqual(steps.map(({ text }) => `${promised(text).join('\n')}\n`))
+  const outputs = await inOneShell(
+    steps.map(({ language, text }) =>
+      language === 'ts' ? `${saving('cart.ts', text)}npx node cart.ts\n` : text,
+    ),
+  )
+  expect(outputs).toEqual(steps.map(({ text, prints }) => prints ?? `${promised(text).join('\n')}\n`))
 })
 
 it('the commands in docs/getting-started.md print the output that the page shows', async () => {
