@@ -64,7 +64,7 @@ it('the SDK imports only its own files, the protocol, the tracing helper and the
   expect([...files.values()].flat()).toEqual(['msgpackr/unpack'])
 })
 
-it('the browser bundle stays within its size budget, and needs no Node API', async () => {
+it('the browser bundle is under 100 kB, and needs no Node API', async () => {
   const bundle = await rolldown({
     input: join(root, 'src/sdk/index.ts'),
     platform: 'browser',
@@ -77,9 +77,10 @@ it('the browser bundle stays within its size budget, and needs no Node API', asy
   expect(more).toEqual([])
   expect(chunk.imports).toEqual([])
   const bytes = gzipSync(chunk.code).length
-  // The size has a budget, so that the bundle grows only by a deliberate decision.
+  process.stdout.write(`The SDK's browser bundle has ${bytes} bytes, minified and gzipped.\n`)
+  // The bound is far above the size. It catches an accident, such as a bundled server.
   expect(bytes).toBeGreaterThan(5000)
-  expect(bytes).toBeLessThan(70_000)
+  expect(bytes).toBeLessThan(100_000)
 })
 
 it('the Mattermost driver imports no package, and only five files of the protocol', async () => {

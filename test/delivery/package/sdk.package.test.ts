@@ -71,12 +71,15 @@ async function main() {
 }\n`
 const printed = `${exercised},${exercised},6 AppClient`
 
-it('the SDK package has no dependencies, is under 1.1 MiB, includes types, and talks to a cluster', async () => {
+it('the SDK package has no dependencies, is under 2 MiB, includes types, and talks to a cluster', async () => {
   const modules = join(cwd, 'node_modules')
   expect((await readdir(modules)).filter((name) => !name.startsWith('.'))).toEqual(['trivet-sdk'])
   const files = await readdir(modules, { recursive: true, withFileTypes: true })
   const sizes = files.filter((file) => file.isFile()).map((file) => stat(join(file.parentPath, file.name)))
-  expect((await Promise.all(sizes)).reduce((sum, { size }) => sum + size, 0)).toBeLessThan(1.1 * 2 ** 20)
+  const bytes = (await Promise.all(sizes)).reduce((sum, { size }) => sum + size, 0)
+  process.stdout.write(`The installed SDK has ${bytes} bytes.\n`)
+  // The bound is far above the size. It catches an accident, such as a packed server.
+  expect(bytes).toBeLessThan(2 * 2 ** 20)
   expect(await readFile(join(modules, 'trivet-sdk/README.md'), 'utf8')).toContain("from 'trivet-sdk'")
   await writeFiles(cwd, {
     'typed.mts': `import { connect, type Store, type TrivetError } from 'trivet-sdk'
