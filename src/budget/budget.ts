@@ -21,7 +21,7 @@ export const maxUnreservedBytes = 16 * KiB
 /** The maximum size of the values in one response, in bytes. */
 export const maxResponseBytes = 128 * MiB
 
-function defaultLimits() {
+export function defaultLimits() {
   const connectionLimit = maxConnections()
   const bytePoolDefaults = { unit: 'bytes', free: maxUnreservedBytes, overdraft: 0 } as const
   const slotPoolDefaults = { unit: 'requests', free: 0, overdraft: 0 } as const

@@ -15,12 +15,12 @@ import type { Reservation } from './reservation.ts'
  * The most connections that a node accepts, however many file descriptors it has. The number leaves room for
  * the maximum number of watch streams. More connections would take too much memory even while idle.
  */
-const absoluteMaxConnections = 24_000
+export const absoluteMaxConnections = 24_000
 /**
  * The descriptors set aside for LevelDB and its checkpoints, value files, the log and peers. At most half of
  * the process's limit is set aside.
  */
-const reservedDescriptors = 4096
+export const reservedDescriptors = 4096
 /**
  * The most bytes that one connection buffers: the head of an HTTP request, and what its socket reads before
  * it pauses.

@@ -2,9 +2,8 @@
 // time, nothing else takes any time.
 //
 // A higher count makes the program slower on every real network, although no test on loopback shows it. After
-// a change that is meant to alter a count, update it here and in docs/performance.md.
+// a change that is meant to alter a count, update it in `pinned-round-trips.ts` and in docs/performance.md.
 
-import { readFileSync } from 'node:fs'
 import { expect, it, vi } from 'vitest'
 import { programs } from '../../bench/programs/all.ts'
 import {
@@ -17,31 +16,9 @@ import {
 import { connect } from '../../src/sdk/index.ts'
 import type { Cluster } from '../../src/testing/index.ts'
 import { runOnce } from '../../src/testing/virtual-time/run.ts'
+import { pinned } from './pinned-round-trips.ts'
 
 const roundTripMs = 100
-
-const pinned = {
-  'bulk-load': 1,
-  'small-deletes': 4,
-  'replace-prefix': 4,
-  transactions: 10,
-  'contended-update': 29,
-  'lock-handover': 28,
-  listing: 1,
-  mirror: 1,
-  watch: 7,
-  'caller-at-leader': 8,
-  'caller-at-follower': 12,
-  'many-callers': 6,
-  'new-client': 12,
-  'large-values': 1,
-  'shared-key-at-leader': 1,
-  'shared-key-at-follower': 2,
-  'save-and-list': 8,
-  'small-pages': 1,
-  'get-many': 4,
-  'queue-head': 8,
-}
 
 async function clientsOf(cluster: Cluster): Promise<Clients<TrivetClient>> {
   const connectTo = (node: string): TrivetClient => {
@@ -79,16 +56,4 @@ it('each benchmark workload takes exactly its expected number of network round t
   const run = await runOnce({ seed: 1, roundTripMs, stores }, countRoundTrips)
   if (run.type === 'failed') throw run.error
   expect(run.value).toEqual(pinned)
-})
-
-it('docs/performance.md shows the expected size and number of round trips of each benchmark workload', () => {
-  const page = readFileSync(new URL('../../docs/performance.md', import.meta.url), 'utf8')
-  const rows = [...page.matchAll(/^\| `([a-z-]+)` +\|.*\| +([\d,]+) \| +(\d+) \|$/gm)]
-  const published = rows.map(([, name, size = '', count]) => [
-    name,
-    [Number(size.replace(',', '')), Number(count)],
-  ])
-  const counts: Readonly<Record<string, number>> = pinned
-  const expected = programs.map(({ name, sizes }) => [name, [sizes.counted, counts[name]]])
-  expect(Object.fromEntries(published)).toEqual(Object.fromEntries(expected))
 })

@@ -2,7 +2,6 @@
 // replies byte by byte. `TRIVET_SEED` selects other random commands, and `TRIVET_ROUNDS` sets their number.
 
 import { hash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
@@ -306,14 +305,4 @@ describe.each([2, 3])('RESP%d', (version) => {
 
 it(`gives the same replies as Redis for generated, deeply nested Lua scripts and for the scripts that run next: seed ${seed}`, async () => {
   expect(await fuzzLua({ seed, pairs: 100 })).toEqual({ pairs: 100, differences: [] })
-})
-
-it('docs/redis.md lists exactly the Redis commands that Trivet supports', () => {
-  const page = readFileSync(new URL('../../docs/redis.md', import.meta.url), 'utf8')
-  const [, table = ''] = /## Commands\n.*?\n(\|.*?)\n\n/s.exec(page) ?? []
-  const claimed = [...table.matchAll(/`([A-Z_]+)`(?: \(`(.*?)`\))?/g)].flatMap(
-    ([, name = '', subcommands]) =>
-      subcommands === undefined ? [name] : subcommands.split(' ').map((sub) => `${name}|${sub}`),
-  )
-  expect(claimed.sort()).toEqual([...commandTable.keys()].sort())
 })

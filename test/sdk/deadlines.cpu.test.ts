@@ -1,6 +1,5 @@
 // When the SDK gives up, waits and renews, measured in virtual time.
 
-import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
@@ -201,10 +200,6 @@ describe('a lock', () => {
       await expect(direct.lock('locks/cart/7', { wait: 0 })).rejects.toMatchObject({
         code: 'condition-failed',
       })
-      const manual = readFileSync(new URL('../../docs/reference/sdk-edge-cases.md', import.meta.url), 'utf8')
-      // The section must have an example of this. The test of the manual's examples checks its output.
-      const section = /^## When two processes hold the same lock\n(.*?)^## /ms.exec(manual)?.[1]
-      expect(section).toMatch(/^await store\.deleteRange\(/m)
     }))
 
   it('a client keeps its lock when the response to a renewal is lost or malformed', () =>

@@ -21,18 +21,18 @@ export const contentTypeByFormat = { json: 'application/json; charset=utf-8', ms
  * The deepest nesting of objects and lists in a request body. The body's own structure takes four levels. The
  * remaining levels are for the JSON values that clients store.
  */
-const maxDepth = 100
+export const maxDepth = 100
 /**
  * The most object fields and list items in a body, not counting those inside stored JSON values. The limit
  * exists because parsing blocks the event loop for up to a microsecond per field or item. It refuses no valid
  * request: the largest valid batch has about half as many fields and items.
  */
-const maxFieldsAndItems = 65_536
+export const maxFieldsAndItems = 65_536
 /**
  * The most values in a MessagePack body, including those inside stored JSON values. The limit exists because
  * the body is validated in one pass, which blocks the event loop.
  */
-const maxMsgpackValues = 1_000_000
+export const maxMsgpackValues = 1_000_000
 /**
  * The name and depths of an operation's field `json`. Operations are objects in a list in the body, or in a
  * list in a batch's transaction.

@@ -73,7 +73,7 @@ export type LoginRule = {
 
 const minuteMs = 60_000
 const defaultTtlMs = 15 * minuteMs
-const maxGrants = 100
+export const maxGrants = 100
 /** Apply counts every prefix that a user with a quota may write, so their number bounds its work. */
 const maxGrantsWithQuota = 4
 

@@ -14,7 +14,7 @@ export type MattermostConfig = {
 }
 
 /** The largest value that Mattermost itself accepts, in bytes. */
-const mattermostValueBytes = 8_192
+export const mattermostValueBytes = 8_192
 
 /** Reads the section `mattermost`. `max` is the largest value that any store accepts, in bytes. */
 export function readMattermost(

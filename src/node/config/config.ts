@@ -88,7 +88,7 @@ export class ConfigError extends Error {
 /** The largest configuration file that is read, in bytes. */
 const maxFileBytes = 1_024 * 1_024
 
-const defaults = {
+export const defaults = {
   valueBytes: 4 * 1_024 * 1_024,
   bodyBytes: 8 * 1_024 * 1_024,
   heartbeat: 200,

@@ -26,7 +26,7 @@ import { progressIntervalMs, Watcher } from './watcher.ts'
 /** The parts of the state machine that the hub needs. */
 export type WatchedState = ReadableState & Pick<StateMachine, 'follow'>
 
-const defaults = {
+export const defaults = {
   /** Resolves when the rows of expired keys have been removed, so that a snapshot contains no expired key. */
   removeExpiredRows: () => Promise.resolve(),
   /** Called when a node without watchers gets one. */

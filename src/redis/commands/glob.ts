@@ -6,7 +6,7 @@ import { RedisError } from '../resp/errors.ts'
  * The longest pattern, in bytes. A pattern that spells out the longest possible key fits, even if every byte
  * is escaped.
  */
-const maxPatternBytes = 16 * 1024
+export const maxPatternBytes = 16 * 1024
 
 /** Throws `RedisError` for a pattern that is too long to compile. */
 function patternText(pattern: Buffer): string {

@@ -18,13 +18,13 @@ const eventNames = { set: 'set', delete: 'del', expire: 'expired' } as const
  */
 const knownEvents: readonly string[] = [...Object.values(eventNames), 'evicted']
 
-const maxChannels = 10_000
+export const maxChannels = 10_000
 /**
  * The most patterns per connection. The limit is low because every change is matched against each pattern.
  */
-const maxPatterns = 100
+export const maxPatterns = 100
 /** The most bytes of messages that may wait for a client that does not read. */
-const maxUnsentMessageBytes = 8 * 1024 * 1024
+export const maxUnsentMessageBytes = 8 * 1024 * 1024
 
 type Pattern = { readonly source: Uint8Array; readonly matchesChannel: (channel: string) => boolean }
 

@@ -17,7 +17,7 @@ import type { FeedListener, KeyChange, KeyChangeFeed } from './feed.ts'
  * The most memory that one connection uses to remember which keys it has read, in bytes. Above this limit, or
  * when the budget is exhausted, the client is told to drop its whole cache.
  */
-const maxTrackedBytes = 16 * 1024 * 1024
+export const maxTrackedBytes = 16 * 1024 * 1024
 /**
  * The most key changes that may wait to be sent as invalidations. With more changes, the client is told to
  * drop its whole cache instead.

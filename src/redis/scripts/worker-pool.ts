@@ -24,7 +24,7 @@ const workerFile = join(import.meta.dirname, `worker${extname(import.meta.filena
  * The time limits of a script: `slowMs` if it has a Lua script or a slow command, and `longMs` if it merely
  * has many quick commands.
  */
-const scriptTimeouts = { slowMs: 3000, longMs: 9000 } as const
+export const scriptTimeouts = { slowMs: 3000, longMs: 9000 } as const
 /**
  * The longest wait for a free worker, in milliseconds. This wait plus the script's own time limit
  * (`scriptTimeouts.slowMs`) must stay below the timeout of a Redis command.

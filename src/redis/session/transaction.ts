@@ -18,7 +18,7 @@ import { WatchedKeys } from './watched-keys.ts'
 export const queuedReply: RedisReply = { status: 'QUEUED' }
 
 /** The most bytes that `MULTI` queues, because a larger transaction does not fit into the log. */
-const maxQueuedBytes = 64 * 1024 * 1024
+export const maxQueuedBytes = 64 * 1024 * 1024
 /**
  * Each queued byte counts this many times in the memory budget, because the whole transaction is copied at
  * each step on its way to the state machine.

@@ -4,7 +4,7 @@
 import { defaultContentType } from '../../protocol/rest.ts'
 import { invalid } from '../refusals.ts'
 
-const maxLength = 255
+export const maxContentTypeLength = 255
 const tokenPattern = "[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 const parameterPattern = `${tokenPattern}=(?:${tokenPattern}|"(?:[ !\\x23-\\x5b\\x5d-\\x7e]|\\\\[ -~])*")`
 // Matches a media type with its parameters. The pattern is written so that there is only one way to match
@@ -34,9 +34,9 @@ export function isMediaType(text: string): boolean {
 export function storedContentType(contentType: string | undefined, field = 'content-type'): string {
   if (contentType === undefined || contentType === '') return defaultContentType
   if (commonContentTypes.has(contentType)) return contentType
-  if (contentType.length > maxLength) {
-    const details = { limit: maxLength, actual: contentType.length }
-    throw invalid(field, `The Content-Type must have at most ${maxLength} bytes`, details)
+  if (contentType.length > maxContentTypeLength) {
+    const details = { limit: maxContentTypeLength, actual: contentType.length }
+    throw invalid(field, `The Content-Type must have at most ${maxContentTypeLength} bytes`, details)
   }
   if (!isMediaType(contentType))
     throw invalid(field, 'The Content-Type must be a media type in printable ASCII')

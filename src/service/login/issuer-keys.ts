@@ -26,9 +26,9 @@ const minFetchIntervalMs = 10_000
  * The timeout for fetching the discovery document and the key set together, in milliseconds. It is shorter
  * than a login's default timeout, so that the login can still fall back on the cached keys.
  */
-const fetchTimeoutMs = 3000
-const maxDocumentBytes = 256 * 1024
-const maxKeys = 100
+export const fetchTimeoutMs = 3000
+export const maxDocumentBytes = 256 * 1024
+export const maxKeys = 100
 /**
  * The most JWTs that may wait for a fetch because their signing key is unknown. Without this limit, forged
  * JWTs with random key ids could fill the login queue, and block valid logins.

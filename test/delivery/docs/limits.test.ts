@@ -3,29 +3,40 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, it } from 'vitest'
+import { maxDepth, maxFieldsAndItems, maxMsgpackValues } from '../../../src/api/codec/operation-bodies.ts'
+import { defaultLimits } from '../../../src/budget/budget.ts'
+import { absoluteMaxConnections, reservedDescriptors } from '../../../src/budget/connection-limit.ts'
+import { defaults as configDefaults } from '../../../src/node/config/config.ts'
+import { maxGrants } from '../../../src/node/config/config-logins.ts'
+import { mattermostValueBytes } from '../../../src/node/config/config-mattermost.ts'
 import { maxMembers, maxReadReplicas } from '../../../src/node/model/membership.ts'
+import { defaults as watchDefaults } from '../../../src/node/watch/watch-hub.ts'
 import { loginLimits } from '../../../src/protocol/login.ts'
 import { maxWatchRanges, operationLimits, pageLimits, timeouts } from '../../../src/protocol/rest.ts'
+import { maxPatternBytes } from '../../../src/redis/commands/glob.ts'
+import { maxLuaMemoryBytes } from '../../../src/redis/lua/engine.ts'
+import { maxLuaScriptBytes } from '../../../src/redis/lua/script.ts'
+import {
+  maxChannels,
+  maxPatterns,
+  maxUnsentMessageBytes,
+} from '../../../src/redis/notifications/subscriptions.ts'
+import { maxTrackedBytes } from '../../../src/redis/notifications/tracking.ts'
+import { scriptTimeouts } from '../../../src/redis/scripts/worker-pool.ts'
+import { maxQueuedBytes } from '../../../src/redis/session/transaction.ts'
 import { maxPartsOfBatch } from '../../../src/service/batch-items.ts'
+import { maxContentTypeLength } from '../../../src/service/input/media-type.ts'
+import { fetchTimeoutMs, maxDocumentBytes, maxKeys } from '../../../src/service/login/issuer-keys.ts'
 import { maxKeyBytes, maxScriptKeys, maxTtlMs, maxValueBytes } from '../../../src/store/model/bounds.ts'
 import { formatLimits as limits } from '../../../src/store/model/limits.ts'
 import { maxNameLength } from '../../../src/store/model/names.ts'
+import { defaultHistoryBytes } from '../../../src/store/model/settings.ts'
 import { limitForShare } from '../../../src/store/model/subject-share.ts'
+import { sessionOverheadBytes } from '../../../src/store/tables/sessions.ts'
 import { watchLogLimits } from '../../../src/store/watch-log/watch-log.ts'
 
 function read(path: string): string {
   return readFileSync(resolve(import.meta.dirname, '../../..', path), 'utf8')
-}
-
-/** A constant that its module does not export: the product of numbers after `name =` or `name:`. */
-function constant(file: string, name: string): number {
-  const [, product = ''] = new RegExp(`\\b${name}(?: =|:) (\\d[\\d_ *]*)`).exec(read(`src/${file}`)) ?? []
-  expect(product, `${name} in ${file}`).not.toBe('')
-  const factors = product.replaceAll('_', '').split(' * ')
-  return factors.reduce((result, factor) => {
-    const [base, exponent = 1] = factor.split(' ** ')
-    return result * Number(base) ** Number(exponent)
-  }, 1)
 }
 
 const units: Readonly<Record<string, number>> = {
@@ -46,6 +57,7 @@ function figuresOf(line: string): readonly number[] {
 }
 
 const { leases } = limits
+const { keyStreams } = defaultLimits()
 
 function onePercent(limit: number): number {
   return limitForShare(limit, 10)
@@ -53,10 +65,6 @@ function onePercent(limit: number): number {
 
 function inWholeKiB(bytes: number): number {
   return bytes - (bytes % 1024)
-}
-
-function bodyLimit(name: string): number {
-  return constant('api/codec/operation-bodies.ts', name)
 }
 
 /** The figures of table rows, by the text of the row's first cell. */
@@ -78,15 +86,15 @@ it("every limit in the docs' tables equals the constant in the source", () => {
   expectRows(read('docs/limits.md'), {
     'allowance for locks': [limits.lockKeys, limits.lockBytes],
     key: [maxKeyBytes],
-    value: [constant('node/config/config.ts', 'valueBytes'), maxValueBytes],
-    'content type': [constant('service/input/media-type.ts', 'maxLength')],
+    value: [configDefaults.valueBytes, maxValueBytes],
+    'content type': [maxContentTypeLength],
     TTL: [maxTtlMs],
     'in a batch with its transactions': [maxPartsOfBatch],
     'operations in a batch or transaction': [limits.operations],
     'body of a request': [operationLimits.bodyBytes],
-    'fields in a body': [bodyLimit('maxFieldsAndItems')],
-    'nesting in a body': [bodyLimit('maxDepth')],
-    'values in a MessagePack body': [bodyLimit('maxMsgpackValues')],
+    'fields in a body': [maxFieldsAndItems],
+    'nesting in a body': [maxDepth],
+    'values in a MessagePack body': [maxMsgpackValues],
     'values in one response': [operationLimits.answerBytes],
     'page of a listing': [pageLimits.keys, pageLimits.bytes],
     'atomic range delete': [limits.rangeKeys, limits.rangeKeyBytes],
@@ -119,40 +127,26 @@ it("every limit in the docs' tables equals the constant in the source", () => {
       leases['leased value bytes of a token'],
       leases['leased value bytes of the cluster'],
     ],
-    'history of a store': [constant('store/model/settings.ts', 'defaultHistoryBytes')],
+    'history of a store': [defaultHistoryBytes],
     'changes that a watch can resume from, without history': [watchLogLimits.ageMs, watchLogLimits.bytes],
     'audit entries of all admins together': [limits.auditPoolBytes],
     'audit entries of all other tokens together': [limits.auditPoolBytes],
     'audit entries of one team, for bulk deletes': [limits.auditAccountBytes],
     'audit entries of one team, for other actions': [limits.auditAccountBytes],
-    'atomic write': [maxScriptKeys, constant('redis/session/transaction.ts', 'maxQueuedBytes')],
-    script: [
-      constant('redis/scripts/worker-pool.ts', 'slowMs'),
-      constant('redis/lua/engine.ts', 'maxLuaMemoryBytes'),
-      constant('redis/lua/script.ts', 'maxLuaScriptBytes'),
-    ],
-    'subscriptions of a connection': ['maxChannels', 'maxPatterns', 'maxUnsentMessageBytes'].map((name) =>
-      constant('redis/notifications/subscriptions.ts', name),
-    ),
-    pattern: [constant('redis/commands/glob.ts', 'maxPatternBytes')],
-    'names of the keys that a client caches': [
-      constant('redis/notifications/tracking.ts', 'maxTrackedBytes'),
-    ],
-    connections: ['absoluteMaxConnections', 'reservedDescriptors'].map((name) =>
-      constant('budget/connection-limit.ts', name),
-    ),
-    watches: ['maxWatchers', 'outboxBytes'].map((name) => constant('node/watch/watch-hub.ts', name)),
-    'streamed listings and counts': ['capacity', 'share'].map((name) =>
-      constant('budget/budget.ts', `keyStreams: .* ${name}`),
-    ),
-    rules: [loginLimits.rules, constant('node/config/config-logins.ts', 'maxGrants')],
+    'atomic write': [maxScriptKeys, maxQueuedBytes],
+    script: [scriptTimeouts.slowMs, maxLuaMemoryBytes, maxLuaScriptBytes],
+    'subscriptions of a connection': [maxChannels, maxPatterns, maxUnsentMessageBytes],
+    pattern: [maxPatternBytes],
+    'names of the keys that a client caches': [maxTrackedBytes],
+    connections: [absoluteMaxConnections, reservedDescriptors],
+    watches: [watchDefaults.maxWatchers, watchDefaults.outboxBytes],
+    'streamed listings and counts': [keyStreams.capacity, keyStreams.share],
+    rules: [loginLimits.rules, maxGrants],
     subjects: [limits.ruleLogins, limits.clusterLogins],
     JWT: [loginLimits.jwtBytes, loginLimits.subjectBytes],
     'logins of a rule': [loginLimits.perSecond],
     'logins that wait to be checked': [loginLimits.waiting],
-    'signing keys of an issuer': ['maxKeys', 'maxDocumentBytes', 'fetchTimeoutMs'].map((name) =>
-      constant('service/login/issuer-keys.ts', name),
-    ),
+    'signing keys of an issuer': [maxKeys, maxDocumentBytes, fetchTimeoutMs],
   })
 })
 
@@ -165,19 +159,17 @@ it("the docs' example limits for a user with a 1% share equal 1% of the limits i
     'values of those keys': [inWholeKiB(onePercent(leases['leased value bytes of a token']))],
     'memory of sessions': [
       inWholeKiB(onePercent(limits.teamSessionBytes)),
-      Math.floor(
-        onePercent(limits.teamSessionBytes) / constant('store/tables/sessions.ts', 'sessionOverheadBytes'),
-      ),
+      Math.floor(onePercent(limits.teamSessionBytes) / sessionOverheadBytes),
     ],
     'remembered idempotency keys': [onePercent(limits.teamIdempotencyKeys)],
-    'open watches of a node': [onePercent(constant('node/watch/watch-hub.ts', 'maxWatchers'))],
+    'open watches of a node': [onePercent(watchDefaults.maxWatchers)],
   })
 })
 
 it('the docs give the correct limits for Mattermost apps', () => {
   const [, section = ''] = /^## Limits\n(.*?)\n## /ms.exec(read('docs/mattermost.md')) ?? []
   expectRows(section, {
-    'value of an app': [constant('node/config/config-mattermost.ts', 'mattermostValueBytes')],
+    'value of an app': [mattermostValueBytes],
     'apps in a cluster': [limits.apps],
   })
 })

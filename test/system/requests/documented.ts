@@ -1,32 +1,37 @@
-// The responses that the documentation permits, read from the pages in `docs` and from a node's OpenAPI
-// document.
+// The responses that a node may give: the known errors, and the successes of its OpenAPI document.
+// `test/delivery/docs/errors.test.ts` compares these errors with the manual.
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { Errors } from 'typebox/value'
+import { errorCodes, statusOf } from '../../../src/protocol/errors.ts'
 import { dereferenced } from '../../support/openapi-requests.ts'
 
-function page(name: string): string {
-  return readFileSync(new URL(`../../../docs/${name}.md`, import.meta.url), 'utf8')
-}
-
-function quoted(text: string): string[] {
-  return [...text.matchAll(/`([\w-]+)`/g)].map(([, word = '']) => word)
-}
-
-/** The HTTP status of each error code. `internal` is omitted, because it always indicates a bug. */
+/**
+ * The HTTP status of each error code. `internal` is omitted, because it always indicates a bug, and so is
+ * `invalid-store`, which only a closed handle of the SDK has.
+ */
 export const errorStatuses: ReadonlyMap<string, number> = new Map(
-  [...page('rest').matchAll(/^\| (?!500)([45]\d\d) +\|([^|]*)/gm)].flatMap(([, status, codes = '']) =>
-    quoted(codes).map((code) => [code, Number(status)] as const),
-  ),
+  errorCodes
+    .filter((code) => code !== 'internal' && code !== 'invalid-store')
+    .map((code) => [code, statusOf(code)]),
 )
 
-const [, redisErrorSection = ''] = page('redis').split(/^## Errors$/m)
-
-/** The codes that begin a row of the table of Redis errors. Words may follow the codes in their cell. */
-export const redisErrors: ReadonlySet<string> = new Set(
-  [...redisErrorSection.matchAll(/^\| ((?:`[A-Z]+` )+)/gm)].flatMap(([, codes = '']) => quoted(codes)),
-)
+/** The words that a Redis error may begin with. */
+export const redisErrors: ReadonlySet<string> = new Set([
+  'BUSY',
+  'CLUSTERDOWN',
+  'ERR',
+  'EXECABORT',
+  'LOADING',
+  'NOAUTH',
+  'NOPERM',
+  'NOPROTO',
+  'NOSCRIPT',
+  'NOTBUSY',
+  'OOM',
+  'TRYAGAIN',
+  'WRONGPASS',
+])
 
 type Responses = Record<string, { content?: Record<string, { schema: object }> }>
 type Document = { paths: Record<string, Record<string, { responses: Responses }>> }

@@ -2,7 +2,8 @@
 // worst-case table against it. Each row is the most expensive form of one request.
 
 import type { Measured } from './probe.ts'
-import { type ProbedNode, Refusal } from './probed-node.ts'
+import type { ProbedNode } from './probed-node.ts'
+import { Refusal } from './refusal.ts'
 
 /**
  * The real sizes. Each is at or just below its limit, except for values and Redis requests, which have no

@@ -14,6 +14,7 @@ import { mainFile } from '../../support/executable.ts'
 import { createProcessCluster, logOf, type ProcessCluster } from '../../support/process-cluster.ts'
 import { encode } from '../requests/redis.ts'
 import type { Measured, ProbeMessage } from './probe.ts'
+import { Refusal } from './refusal.ts'
 
 type NodeOptions = {
   readonly threads: number
@@ -43,9 +44,6 @@ const sourceMain = join(import.meta.dirname, '../../../src/cli/main.ts')
 
 const host = '127.0.0.1'
 const lastReply = 'end of the replies'
-
-/** The error for a request that the node has refused. */
-export class Refusal extends Error {}
 
 type Probed = { readonly child: ChildProcess; readonly ended: Promise<unknown>; output: string }
 

@@ -15,7 +15,7 @@ import {
   times,
   transaction,
 } from './full-state.ts'
-import { Refusal } from './probed-node.ts'
+import { Refusal } from './refusal.ts'
 
 const all = ['rows', 'bytes', 'visits'] as const
 const reader = secretOf('reader')

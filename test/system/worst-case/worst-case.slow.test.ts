@@ -4,24 +4,12 @@
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { commandTable } from '../../../src/redis/commands/table.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { FullState, type Row, smallSizes, times, together } from './full-state.ts'
 import type { Measured } from './probe.ts'
 import { ProbedNode } from './probed-node.ts'
-import {
-  crowdedRows,
-  ofMattermost,
-  ofRedis,
-  ofRoutes,
-  ofStore,
-  pairsOf,
-  rowNamed,
-  rows,
-  unmeasuredRoutes,
-} from './table.ts'
+import { crowdedRows, ofMattermost, ofStore, pairsOf, rowNamed, rows } from './table.ts'
 
 const factor = 10
 
@@ -110,20 +98,6 @@ function sampleOfPairs(seed: string): (readonly [string, string])[] {
   const pairs = pairsOf(crowdedRows).filter((pair) => pair.some((name) => rowNamed(name).waitsForAdmission))
   return pairs.sort((left, right) => (rank(left) < rank(right) ? -1 : 1)).slice(0, 6)
 }
-
-test('every REST route has a worst-case cost test, or is listed as not measured', () => {
-  // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
-  const page = readFileSync(new URL('../../../docs/rest.md', import.meta.url), 'utf8')
-  const [, table = ''] = /^## All routes\n(.*?)\n## /ms.exec(page) ?? []
-  const routes = [...table.matchAll(/^\| `([A-Z, ]+) (\S+)`/gm)].flatMap(([, methods = '', path]) =>
-    methods.split(', ').map((method) => `${method} ${path}`),
-  )
-  expect([...Object.values(ofRoutes).flat(), ...unmeasuredRoutes].sort()).toEqual(routes.sort())
-})
-
-test('every Redis command has an entry in the table of worst-case cost tests', () => {
-  expect(Object.values(ofRedis).flat().sort()).toEqual([...commandTable.keys()].sort())
-})
 
 describe('the worst case (rule 22)', () => {
   const states: FullState[] = []

@@ -1,0 +1,3 @@
+// The error for a request that the node has refused.
+
+export class Refusal extends Error {}
