@@ -221,6 +221,7 @@ export class ActiveNode {
         void this.#expiryProposer.tick()
       },
       rebuilding: storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId),
+      progressOf: (peer) => clusterView.status(peer),
       peersWithWatchers: () => clusterView.peersWithWatchers(),
       areDisksFull: () => spaceMonitor.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),

@@ -23,6 +23,7 @@ import { RefusedCommands } from '../writes/call-order.ts'
 import { type CommandResults, type EncodedCommands, failAll, failureOf } from '../writes/calls.ts'
 import { AdmissionQueue, type ExpensiveCommand, overloadedError } from './admission-queue.ts'
 import { BulkWindow, minBulkKeys, minWindowKeys } from './bulk-window.ts'
+import { LeaderLag, type LeaderLagOptions } from './leader-lag.ts'
 import { SessionOrder } from './session-order.ts'
 
 /**
@@ -41,7 +42,7 @@ const userBytesPerKey = 128
 /** An expensive command, and its position in its call. */
 type ExpensivePart = ExpensiveCommand & { readonly position: number }
 
-type AdmissionControlOptions = {
+type AdmissionControlOptions = LeaderLagOptions & {
   /** The most commands, and the most bytes, that may wait in the `AdmissionQueue`. */
   readonly maxWaiting: number
   readonly maxBytes: number
@@ -64,6 +65,7 @@ type AdmissionControlOptions = {
 export class AdmissionControl {
   readonly #options: AdmissionControlOptions
   readonly #queue: AdmissionQueue
+  readonly #leaderLag: LeaderLag
   readonly #window: BulkWindow
   readonly #sessionOrder: SessionOrder
   #closeError: TrivetError | undefined
@@ -79,7 +81,9 @@ export class AdmissionControl {
       waitUntilApplied: () => this.#waitUntilApplied(),
       clock,
     })
+    this.#leaderLag = new LeaderLag(options)
     this.#window = new BulkWindow({
+      leaderLag: this.#leaderLag,
       maxBytes: 2 * maxBytes,
       waitUntilApplied: () => this.#waitUntilApplied(),
       clock,
@@ -152,6 +156,7 @@ export class AdmissionControl {
   /** Call this at every tick of the replica. */
   tick(now: number): void {
     this.#queue.tick(now)
+    this.#leaderLag.tick(now)
     this.#window.tick(now)
   }
 

@@ -10,12 +10,14 @@ import type { Clock } from '../../runtime/clock.ts'
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import type { WaitOptions } from '../node-api.ts'
 import { type CommandResults, type EncodedCommands, failAll, isOutcomeUnknown } from '../writes/calls.ts'
+import type { LeaderLag } from './leader-lag.ts'
 
 type BulkWindowOptions = {
   /** The most bytes of commands that may wait. A single call may be larger. */
   readonly maxBytes: number
   /** Resolves when this node has applied what it has proposed, or has stopped waiting. Never rejects. */
   readonly waitUntilApplied: () => Promise<void>
+  readonly leaderLag: Pick<LeaderLag, 'isBehind' | 'whenCaughtUp'>
   readonly clock: Pick<Clock, 'monotonic'>
 }
 
@@ -38,6 +40,9 @@ export const minBulkKeys = 50
  */
 export const minWindowKeys = 5000
 const windowMs = 500
+
+/** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
+const minWindowKeysWhileBehind = 1000
 
 /**
  * A team with fewer keys than this in the window and its queue overtakes the other teams' floods. Such calls have
@@ -161,7 +166,8 @@ export class BulkWindow {
   }
 
   get #isFull(): boolean {
-    return this.#proposedKeys - this.#overtakingKeys >= minWindowKeys + this.#recentKeys
+    const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
+    return this.#proposedKeys - this.#overtakingKeys >= minKeys + this.#recentKeys
   }
 
   #mayOvertake(team: string | undefined): boolean {
@@ -187,15 +193,19 @@ export class BulkWindow {
     this.#proposedKeys += keyCount
     if (overtakes) this.#overtakingKeys += keyCount
     this.#countTeamKeys(wait, 1)
-    const finish = (appliedKeys: number): void => {
-      const now = this.#fade()
+    const release = (appliedKeys: number): void => {
+      this.#fade()
       this.#proposedKeys -= keyCount
       if (overtakes) this.#overtakingKeys -= keyCount
       this.#countTeamKeys(wait, -1)
       this.#recentKeys += appliedKeys
-      if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
       this.#advance()
       if (this.#proposedKeys === 0 && this.waitingCount === 0) this.#minDeadline = 0
+    }
+    const finish = (appliedKeys: number): void => {
+      const now = this.#options.clock.monotonic()
+      if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
+      this.#options.leaderLag.whenCaughtUp(() => release(appliedKeys))
     }
     // The commands may still be in the log. Otherwise clients that hang up could fill it.
     const finishLater = () => this.#options.waitUntilApplied().then(() => finish(0))

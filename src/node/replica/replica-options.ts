@@ -5,6 +5,7 @@ import type { HardState, MemberId, PeerDisks, RaftStatus, Snapshot } from '../..
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
+import type { ApplyProgress } from '../admission/leader-lag.ts'
 import type { QueueBounds, ReplicaEnvironment } from '../model/replica-environment.ts'
 import type { LoadMeter } from '../monitoring/load-meter.ts'
 import type { ScriptEvaluationStarter } from '../node-api.ts'
@@ -68,6 +69,8 @@ export type ReplicaOptions = {
    * then refuses forwarded commands that enlarge the state (rule 27).
    */
   readonly areDisksFull: () => boolean
+  /** From the peer's last status message; undefined if it has sent none recently. */
+  readonly progressOf: (peer: MemberId) => ApplyProgress | undefined
   /** The peers that wait for every commit, because their clients watch keys. */
   readonly peersWithWatchers?: (() => readonly MemberId[]) | undefined
   /**

@@ -3,6 +3,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { AdmissionControl } from '../../../src/node/admission/admission-control.ts'
+import type { ApplyProgress } from '../../../src/node/admission/leader-lag.ts'
 import type { CommandResult, WaitOptions } from '../../../src/node/node-api.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -47,7 +48,10 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
     token: (hash: string) => users[hash] ?? tokens.admin,
     store: () => ({ userQuota: quota }),
   }
+  const progress: { leader?: ApplyProgress | undefined; own: number } = { own: 0 }
   const control = new AdmissionControl({
+    leaderProgress: () => progress.leader,
+    ownAppliedIndex: () => progress.own,
     maxWaiting: 100,
     maxBytes,
     machine: () => ({ catalog, costs }) as unknown as StateMachine,
@@ -82,7 +86,7 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
     Promise.all(
       Array.from({ length: count }, (_, n) => execute([set(`${n}`, '')], { keyCount: 1000, ...options })),
     )
-  return { control, proposed, inLog, caughtUp, execute, apply, load }
+  return { control, progress, proposed, inLog, caughtUp, execute, apply, load }
 }
 
 describe('a call with expensive commands', () => {
@@ -198,6 +202,50 @@ describe('the window for bulk writes', () => {
     const last = load(1)
     control.close(new TrivetError('shutting-down', ''))
     expect(await last).toEqual(['shutting-down'])
+  })
+})
+
+describe('bulk writes at a follower that applies faster than the leader', () => {
+  async function afterLagOf(ms: number) {
+    const node = setUp()
+    Object.assign(node.progress, { leader: { commitIndex: 10, lastApplied: 5 }, own: 20 })
+    await node.apply()
+    await node.apply(ms)
+    return node
+  }
+
+  it.each([
+    [800, 5],
+    [801, 1],
+  ])('have, after a lag of %i ms, room for %i thousand keys', async (ms, calls) => {
+    const { inLog, load } = await afterLagOf(ms)
+    void load(9)
+    expect(inLog).toHaveLength(calls)
+  })
+
+  it('are answered at once, but fill the window until the leader has applied them', async () => {
+    const { progress, inLog, apply, load } = await afterLagOf(900)
+    const first = load(1)
+    void load(9)
+    progress.leader = { commitIndex: 30, lastApplied: 19 }
+    await apply(100)
+    expect([await first, inLog.length]).toEqual([['ok'], 0])
+    progress.leader = { commitIndex: 30, lastApplied: 20 }
+    progress.own = 30
+    await apply(100)
+    expect(inLog).toHaveLength(1)
+  })
+
+  it.each([
+    ['has caught up', [{ commitIndex: 10, lastApplied: 10 }]],
+    ['is unknown', [undefined]],
+    ['applies in time again', [10, 12].map((lastApplied) => ({ commitIndex: lastApplied + 2, lastApplied }))],
+  ])('get the whole window back when the leader %s', async (_, statuses) => {
+    const { progress, proposed, apply, load } = await afterLagOf(900)
+    void load(9)
+    await apply(100)
+    for (progress.leader of statuses) await apply(100)
+    expect(proposed.length).toBeGreaterThanOrEqual(7)
   })
 })
 
