@@ -9,7 +9,7 @@ export type LeaderLagOptions = {
   readonly ownAppliedIndex: () => number
 }
 
-/** Longer than the interval between two status messages, so that one message alone never shows a lag. */
+/** Longer than the interval between two status messages. A late or lost message can still look like a lag. */
 const maxApplyDelayMs = 800
 
 export class LeaderLag {
