@@ -236,6 +236,20 @@ describe('bulk writes at a follower that applies faster than the leader', () => 
     expect(inLog).toHaveLength(1)
   })
 
+  it('keep the whole window when a leader that has caught up is busy again', async () => {
+    const { progress, inLog, apply, load } = await afterLagOf(900)
+    for (const [commitIndex, lastApplied] of [
+      [20, 10],
+      [20, 20],
+      [30, 20],
+    ] as const) {
+      progress.leader = { commitIndex, lastApplied }
+      await apply(500)
+    }
+    void load(9)
+    expect(inLog).toHaveLength(5)
+  })
+
   it.each([
     ['has caught up', [{ commitIndex: 10, lastApplied: 10 }]],
     ['is unknown', [undefined]],
