@@ -67,11 +67,11 @@ describe('bulk writes at all nodes', () => {
     const cluster = new Cluster({ seed: 1, keysPerSecond: [3000, 10_000, 10_000] })
     for (const node of cluster.nodes) for (let n = 0; n < 30; n++) void node.call('team-0')
     await cluster.run(2500)
-    for (const node of cluster.nodes) node.control.close(new TrivetError('unavailable', 'The node stops'))
+    for (const node of cluster.nodes) node.control.close(new TrivetError('internal', 'The node stops'))
     await cluster.run(100)
     const { commitIndex } = cluster
     await cluster.run(20_000)
-    expect(cluster.count('unavailable')[1]).toBeGreaterThan(0)
+    expect(cluster.count('internal')[1]).toBeGreaterThan(0)
     expect(cluster.commitIndex).toBe(commitIndex)
     expect(cluster.nodes.map((node) => node.openCalls)).toEqual([0, 0, 0])
   })
