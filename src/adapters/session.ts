@@ -3,6 +3,7 @@
 
 import type { Entry, Store } from '../sdk/index.ts'
 import { prefixedKey } from '../sdk/model/operations.ts'
+import { sessionSaver } from './session-saves.ts'
 import { expiringIn, textOf } from './values.ts'
 
 export type SessionsOptions = {
@@ -20,7 +21,7 @@ type Session = {
 
 type Callback<Result = void> = (error?: unknown, result?: Result) => void
 
-/** The methods that express-session needs. @fastify/session needs some of them. */
+/** The methods that express-session and @fastify/session need. */
 export type SessionMethods = {
   /**
    * Reads a session. If the session does not exist, `done` gets no session. The session's type is `never`, so
@@ -28,6 +29,11 @@ export type SessionMethods = {
    */
   get(id: string, done: (error: unknown, session?: never) => void): void
   set(id: string, session: Session, done?: Callback): void
+  /**
+   * Replaces a session of @fastify/session. Fails with the code `ENOENT` if the session is missing or has
+   * another generation.
+   */
+  compareAndSet(id: string, expectedGeneration: string, session: Session, done: Callback): void
   /** Renews the TTL without writing the session. */
   touch(id: string, session: Session, done?: Callback): void
   destroy(id: string, done?: Callback): void
@@ -51,6 +57,7 @@ export function fastifySessions({
   prefix = 'session/',
   ttl = dayMs,
 }: SessionsOptions): SessionMethods {
+  const save = sessionSaver(store)
   const destroy = async (id: string) => {
     await store.delete(prefixedKey(prefix, id))
   }
@@ -74,6 +81,18 @@ export function fastifySessions({
         else await store.setJson(prefixedKey(prefix, id), session, expiringIn(ttlMs))
       }
       passToCallback(writeSession(), done)
+    },
+    compareAndSet(id, expectedGeneration, session, done) {
+      const saveSession = async () => {
+        const json = JSON.stringify(session)
+        await save(prefixedKey(prefix, id), {
+          id,
+          expectedGeneration,
+          json,
+          ttlMs: remainingCookieMs(session),
+        })
+      }
+      passToCallback(saveSession(), done)
     },
     touch(id, session, done = logError) {
       const renewTtl = async () => {

@@ -1,6 +1,7 @@
 // Tests the session stores inside express-session and @fastify/session, against a real cluster.
 
 import type { AddressInfo } from 'node:net'
+import { promisify } from 'node:util'
 import fastifyCookie from '@fastify/cookie'
 import fastifySession, { type FastifySessionObject } from '@fastify/session'
 import express from 'express'
@@ -48,11 +49,12 @@ async function expressApp(options: Partial<expressSession.SessionOptions> = {}):
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-async function fastifyApp(): Promise<string> {
+async function fastifyApp(duringVisit?: () => Promise<unknown>): Promise<string> {
   const app = fastify()
   await app.register(fastifyCookie)
   await app.register(fastifySession, { secret, cookie, store: fastifySessions({ store }) })
-  app.get('/', (request) => {
+  app.get('/', async (request) => {
+    await duringVisit?.()
     const session: FastifySessionObject & { visits?: number } = request.session
     session.visits = (session.visits ?? 0) + 1
     return session.visits
@@ -60,6 +62,10 @@ async function fastifyApp(): Promise<string> {
   app.get('/bye', async (request) => {
     await request.session.destroy()
     return 'bye'
+  })
+  app.get('/login', async (request) => {
+    await request.session.regenerate()
+    return 'hello'
   })
   onTestFinished(() => app.close())
   return app.listen({ host: '127.0.0.1', port: 0 })
@@ -107,6 +113,71 @@ for (const [name, start] of [
     })
   })
 }
+
+describe('a conditional save of @fastify/session', () => {
+  const saveAtNewServer = () => promisify(fastifySessions({ store }).compareAndSet)
+  const session = (generation: string, visits = 0) => ({
+    cookie: {},
+    __fastifySessionMetadata: { generation },
+    visits,
+  })
+  const outcomesOf = (saves: Promise<unknown>[]) =>
+    Promise.all(
+      saves.map((save) =>
+        save.then(
+          () => 'saved',
+          ({ code }) => code,
+        ),
+      ),
+    )
+
+  it.each(['bye', 'login'])('does not undo a /%s at another web server', async (path) => {
+    const visit = browser()
+    const other = await fastifyApp()
+    let stored: unknown
+    const slow = await fastifyApp(async () => {
+      await visit(`${other}/${path}`)
+      stored = await all(store.entries())
+    })
+    await visit(other)
+    expect(await visit(slow)).toBe('2')
+    expect(await all(store.entries())).toEqual(stored)
+  })
+
+  it('writes only the last of many waiting saves', async () => {
+    const { revision } = await store.setJson('session/a', { cookie: {} })
+    const save = saveAtNewServer()
+    const first = save('a', 'a', session('a'))
+    await Promise.resolve()
+    await Promise.all([first, ...Array.from({ length: 200 }, (_, n) => save('a', 'a', session('a', n)))])
+    const entry = await onlySession()
+    expect(entry.json()).toEqual(session('a', 199))
+    expect(entry.revision).toBe(revision + 2)
+  })
+
+  it('judges each save by the generation that the earlier saves have left', async () => {
+    await store.setJson('session/a', session('one'))
+    const save = saveAtNewServer()
+    const outcomes = await outcomesOf([
+      save('a', 'wrong', session('one')),
+      save('a', 'one', session('one')),
+      save('a', 'one', session('two')),
+      save('a', 'one', session('one')),
+      save('a', 'two', { ...session('two'), cookie: { expires: new Date(0) } }),
+      save('a', 'two', session('two')),
+    ])
+    expect(outcomes).toEqual(['ENOENT', 'saved', 'saved', 'ENOENT', 'saved', 'ENOENT'])
+    expect(await store.exists('session/a')).toBe(false)
+  })
+
+  it('lets only one of several web servers regenerate a session', async () => {
+    await store.setJson('session/a', session('one'))
+    const generations = ['two', 'three', 'four']
+    const outcomes = await outcomesOf(generations.map((next) => saveAtNewServer()('a', 'one', session(next))))
+    expect([...outcomes].sort()).toEqual(['ENOENT', 'ENOENT', 'saved'])
+    expect(await store.getJson('session/a')).toEqual(session(`${generations[outcomes.indexOf('saved')]}`))
+  })
+})
 
 describe('a web session that a request does not modify', () => {
   it('gets a longer TTL without being written again', async () => {
