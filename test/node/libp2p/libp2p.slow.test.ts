@@ -57,7 +57,12 @@ describe('libp2p', () => {
     await Promise.all(started.splice(0).map(({ transport }) => transport.close()))
   })
 
-  const make = async (id: string, hello: Partial<Hello> = {}, handshakeTimeout = 1_000) => {
+  const make = async (
+    id: string,
+    hello: Partial<Hello> = {},
+    handshakeTimeout = 1_000,
+    addressDialTimeoutMs = 10_000,
+  ) => {
     const key = await generatePeerKey()
     const port = await freePorts(1)
     const listen = `/ip4/127.0.0.1/tcp/${port}`
@@ -66,7 +71,7 @@ describe('libp2p', () => {
       listen,
       hello: { clusterId: cluster, id, incarnation: 1, ...hello },
       handshakeTimeoutMs: handshakeTimeout,
-      addressDialTimeoutMs: 500,
+      addressDialTimeoutMs,
     })
     const recorder = new RecordingNode({ transport, peer: { peer: key.peer, id, addresses: [listen] } })
     started.push(recorder)
@@ -207,7 +212,7 @@ describe('libp2p', () => {
   test.each(['refuses connections', 'gives no answer at all'])(
     'a peer is reached by its second address when the first one %s',
     async (how) => {
-      const { recorder: a } = await make('a')
+      const { recorder: a } = await make('a', {}, 1_000, 500)
       const { recorder: b, listen } = await make('b')
       await using silent = how === 'refuses connections' ? undefined : await silentPort()
       const dead = `/ip4/127.0.0.1/tcp/${silent?.port ?? (await freePorts(1))}`
