@@ -37,6 +37,11 @@ import {
 import { createMuxer, muxerNames } from './muxers.ts'
 import { SocketCorker } from './patches/corking.ts'
 import { stopAtLastFrame } from './patches/last-frame.ts'
+import {
+  guardNegotiation,
+  withMuxerNegotiationCheck,
+  withStreamNegotiationCheck,
+} from './patches/negotiation.ts'
 import { PeerGate, RefusalReporter } from './peer-gate.ts'
 import type { PeerKey } from './peer-key.ts'
 import { PeerLink } from './peer-link.ts'
@@ -53,6 +58,7 @@ const tickIntervalMs = 500
 const closeTimeoutMs = 500
 
 const maxStreams = { maxInboundStreams: 16, maxOutboundStreams: 16 }
+const encryptionProtocol = '/noise'
 
 const ignoredEvents = { bytes: () => undefined, drained: () => undefined, closed: () => undefined }
 
@@ -305,14 +311,16 @@ export class Libp2pTransport implements Transport {
   }
 
   #createNode(): Promise<Libp2p> {
-    const encrypter = noise({ crypto: frameCrypto })
+    const encrypter = withMuxerNegotiationCheck(noise({ crypto: frameCrypto }), muxerNames)
     return createLibp2p({
       start: false,
       privateKey: this.#privateKey,
       addresses: { listen: [this.#listenAddress] },
       transports: [tcp()],
       connectionEncrypters: [(components) => stopAtLastFrame(encrypter(components))],
-      streamMuxers: muxerNames.map((name) => () => createMuxer(name)),
+      streamMuxers: muxerNames.map((name) =>
+        withStreamNegotiationCheck(() => createMuxer(name), Object.values(protocols)),
+      ),
       connectionMonitor: { enabled: false },
       connectionManager: {
         maxConnections: 1_000,
@@ -332,7 +340,12 @@ export class Libp2pTransport implements Transport {
       connectionGater: {
         denyInboundConnection: (rawConnection) => {
           this.#socketCorker.add(rawConnection)
+          guardNegotiation(rawConnection, [encryptionProtocol])
           return this.#gate.trackHandshake(rawConnection)
+        },
+        denyOutboundConnection: (_, rawConnection) => {
+          guardNegotiation(rawConnection, [encryptionProtocol])
+          return false
         },
         denyInboundEncryptedConnection: (peer, rawConnection) => {
           this.#links.get(peer.toString())?.markReachable()

@@ -154,6 +154,15 @@ describe('libp2p', () => {
     expect(a.transport.isConnected(b.id)).toBe(true)
   })
 
+  test('closes a connection that proposes protocols without end', async () => {
+    const { recorder: a, port } = await make('a', {}, 3_600_000)
+    await a.start([])
+    const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+    socket.resume().write(`\x13/multistream/1.0.0\n${'\x02a\n'.repeat(70_000)}`)
+    await eventually('the end of the connection', () => socket.closed)
+    expect(socket.bytesRead).toBeLessThan(100)
+  })
+
   test('a rejected peer cannot block the node by sending an invalid length prefix on a stream', async () => {
     const { recorder: a, listen } = await make('a')
     await a.start([])

@@ -3,12 +3,14 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
+import { setTimeout as delay } from 'node:timers/promises'
 import type { ConnectionEncrypter, Stream } from '@libp2p/interface'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import * as fc from 'fast-check'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { SocketCorker } from '../../../../src/node/libp2p/patches/corking.ts'
 import { stopAtLastFrame } from '../../../../src/node/libp2p/patches/last-frame.ts'
+import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
 import { batchWindowUpdates } from '../../../../src/node/libp2p/patches/window-updates.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
@@ -148,5 +150,23 @@ describe("the patch that batches yamux's flow-control window updates", () => {
   it('sends at most 16 window updates for a megabyte, where unpatched yamux sends one per chunk', async () => {
     expect(await updates(true)).toBeLessThanOrEqual(16)
     expect(await updates(false)).toBeGreaterThanOrEqual(256)
+  })
+})
+
+describe('the negotiation patch', () => {
+  /** Whether the stream is closed within `ms` milliseconds after many unknown names. */
+  async function ends(isGuarded: boolean, ms: number): Promise<boolean> {
+    await using pair = await PlainPair.start(() => undefined)
+    const stream = await pair.openUnnegotiated((incoming) => {
+      if (isGuarded) guardNegotiation(incoming, ['/plain/1'])
+    })
+    const closed = new Promise<boolean>((resolve) => stream.addEventListener('close', () => resolve(true)))
+    stream.send(Buffer.from(`\x13/multistream/1.0.0\n${'\x02a\n'.repeat(1000)}`))
+    return await Promise.race([closed, delay(ms, false, { ref: false })])
+  }
+
+  it('many unknown names abort a negotiation, where unpatched libp2p answers them all', async () => {
+    expect(await ends(true, 30_000)).toBe(true)
+    expect(await ends(false, 300)).toBe(false)
   })
 })

@@ -43,6 +43,14 @@ export class PlainPair implements AsyncDisposable {
     return this.#connection.newStream(protocol)
   }
 
+  /** Opens a stream without negotiating a protocol. `onStream` is called with the stream's other end. */
+  async openUnnegotiated(onStream: (stream: Stream) => void): Promise<Stream> {
+    const [there] = this.#nodes[1].getConnections()
+    if (there === undefined) throw new Error('the other node has no connection')
+    muxerOf(there).addEventListener('stream', ({ detail }) => onStream(detail))
+    return muxerOf(this.#connection).createStream({})
+  }
+
   /** The raw connection underneath the encryption, on the dialling side. */
   get raw(): { readonly socket: Socket } {
     let at: unknown = muxerOf(this.#connection)
