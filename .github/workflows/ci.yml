@@ -20,7 +20,15 @@ jobs:
       # As in .ci/run, a stage that fails does not stop the others.
       fail-fast: false
       matrix:
-        stage: [cpu, static, unit, package, cluster, slow, browser]
+        stage: [static, unit, package, slow, browser]
+        shard: [1/1]
+        include:
+          - { stage: cpu, shard: 1/3 }
+          - { stage: cpu, shard: 2/3 }
+          - { stage: cpu, shard: 3/3 }
+          - { stage: cluster, shard: 1/3 }
+          - { stage: cluster, shard: 2/3 }
+          - { stage: cluster, shard: 3/3 }
     runs-on: ubuntu-24.04
     container:
       image: node:20-bookworm
@@ -37,6 +45,7 @@ jobs:
       # The checkout belongs to another user than that of the container.
       - run: git config --system --add safe.directory '*'
       # `install` also builds the package, which `static` and `package` need.
-      - run: .ci/run install tools "$STAGE"
+      - run: .ci/run install tools "$STAGE" -- --shard "$SHARD"
         env:
           STAGE: ${{ matrix.stage }}
+          SHARD: ${{ matrix.shard }}
