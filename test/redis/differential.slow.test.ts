@@ -174,7 +174,7 @@ const fixedSequences = [
   'CONFIG GET maxmemory-p*; CONFIG GET none; CONFIG SET notify-keyspace-events KEA',
 ].map((sequence) => sequence.split('; '))
 
-/** The commands that a standalone Redis 7.0 lacks. `cluster.test.ts` and `server.slow.test.ts` test them. */
+/** The commands that a standalone Redis 7.0 lacks. `cluster.slow.test.ts` and `server.slow.test.ts` test them. */
 const notInReference = /^(CLUSTER\||READONLY|READWRITE|CLIENT\|(SETINFO|MAINT_NOTIFICATIONS|NO-TOUCH))/
 
 function typesOf(reply: Reply): Reply {

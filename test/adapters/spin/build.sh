@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Rebuilds component.data: the component that test/adapters/spin.test.ts runs, compiled to JavaScript by jco.
+# Rebuilds component.data: the component that test/adapters/spin.slow.test.ts runs, compiled to JavaScript by jco.
 # Needs Rust with the target wasm32-unknown-unknown, and the registry for jco.
 set -euo pipefail
 cd "$(dirname "$0")"

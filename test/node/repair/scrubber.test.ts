@@ -1,4 +1,4 @@
-// Tests when a scrub starts, and what it checks. `state-supervisor.test.ts` tests a scrub in a complete node.
+// Tests when a scrub starts, and what it checks. `state-supervisor.slow.test.ts` tests a scrub in a complete node.
 
 import { expect, it, vi } from 'vitest'
 import { Scrubber } from '../../../src/node/repair/scrubber.ts'

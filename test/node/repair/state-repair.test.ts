@@ -1,4 +1,4 @@
-// Tests how a repair stops. `state-supervisor.test.ts` tests the repairs themselves, in complete nodes.
+// Tests how a repair stops. `state-supervisor.slow.test.ts` tests the repairs themselves, in complete nodes.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
