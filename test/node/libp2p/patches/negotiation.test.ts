@@ -92,6 +92,13 @@ describe("the guard that checks libp2p's protocol negotiation", () => {
     expect(stream.seen).toEqual(['the incoming bytes are not a protocol negotiation'])
   })
 
+  it('counts the names of all chunks together', () => {
+    const stream = new Source()
+    guardNegotiation(stream, ['/noise'])
+    for (let count = 0; count < 17; count++) stream.onData(header)
+    expect(stream.seen.indexOf('the incoming bytes are not a protocol negotiation')).toBe(16)
+  })
+
   it('throws at installation if libp2p no longer has the private method that the guard wraps', () => {
     expect(() => guardNegotiation({}, ['/noise'])).toThrow('libp2p has changed')
   })
