@@ -150,6 +150,16 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(40)
   })
 
+  it('shrinks again when a call takes long', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 20_000 })
+    await apply()
+    void load(1)
+    await apply(4000)
+    void load(40)
+    expect(inLog).toHaveLength(7)
+  })
+
   it('lets small calls pass, unless an earlier write of their session and key waits', async () => {
     const { proposed, execute, load } = setUp()
     void load(5)
@@ -234,6 +244,17 @@ describe('bulk writes at a follower that applies faster than the leader', () => 
     progress.own = 30
     await apply(100)
     expect(inLog).toHaveLength(1)
+  })
+
+  it('fill the window until the leader has applied them, also if their outcome is unknown', async () => {
+    const { progress, proposed, caughtUp, apply, load } = await afterLagOf(900)
+    void load(2)
+    caughtUp.resolve()
+    await apply(0, new TrivetError('outcome-unknown', ''))
+    expect(proposed).toHaveLength(1)
+    progress.leader = { commitIndex: 30, lastApplied: 20 }
+    await apply()
+    expect(proposed).toHaveLength(2)
   })
 
   it('keep the whole window when a leader that has caught up is busy again', async () => {
