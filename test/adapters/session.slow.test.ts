@@ -170,6 +170,24 @@ describe('a conditional save of @fastify/session', () => {
     expect(await store.exists('session/a')).toBe(false)
   })
 
+  it('joins a waiting save after an earlier save has ended', async () => {
+    const { revision } = await store.setJson('session/a', session('one'))
+    const save = saveAtNewServer()
+    const first = save('a', 'one', session('two'))
+    const waiting = [save('a', 'two', session('three')), save('a', 'three', session('three', 1))]
+    await first
+    await Promise.all([...waiting, save('a', 'three', session('three', 2))])
+    const entry = await onlySession()
+    expect([entry.json(), entry.revision]).toEqual([session('three', 2), revision + 3])
+  })
+
+  it("renews the key's TTL", async () => {
+    await store.setJson('session/a', session('one'), { ttl: '1m' })
+    const began = Date.now()
+    await saveAtNewServer()('a', 'one', session('one'))
+    expect((await onlySession()).expires).toEqual(timeSince(began, 24 * 3_600_000))
+  })
+
   it('lets only one of several web servers regenerate a session', async () => {
     await store.setJson('session/a', session('one'))
     const generations = ['two', 'three', 'four']
