@@ -150,11 +150,13 @@ export function expressSessions<Base extends object>(
 
 /**
  * Parses a stored session. The cookie's expiry is replaced by the key's expiry, because `touch` renews only
- * the key's TTL and leaves the old expiry in the stored JSON.
+ * the key's TTL and leaves the old expiry in the stored JSON. A cookie without a `maxAge` keeps its fixed
+ * expiry, which would otherwise move by the duration of each save.
  */
 function parseSession({ value, expires }: Entry): unknown {
-  const session: { cookie?: { expires?: unknown } } = JSON.parse(textOf(value))
-  if (session.cookie?.expires && expires !== undefined) session.cookie.expires = expires.toISOString()
+  const session: { cookie?: { expires?: unknown; originalMaxAge?: unknown } } = JSON.parse(textOf(value))
+  if (session.cookie?.expires && session.cookie.originalMaxAge !== null && expires !== undefined)
+    session.cookie.expires = expires.toISOString()
   return session
 }
 

@@ -233,6 +233,12 @@ describe('the store for web sessions', () => {
     expect(await all(store.getKeys())).toEqual(['other'])
   })
 
+  it('keeps the fixed expiry of a cookie, although a slow save has left the key a later one', async () => {
+    const session = { cookie: { expires: new Date(Date.now() + 60_000).toISOString(), originalMaxAge: null } }
+    await store.setJson('session/a', session, { ttl: '65s' })
+    expect(await call((done) => sessions.get('a', done))).toEqual(session)
+  })
+
   it('drops a session whose cookie has expired', async () => {
     await call((done) => sessions.set('a', { cookie: {} }, done))
     await call((done) => sessions.touch('a', { cookie: { expires: new Date(0) } }, done))
