@@ -221,7 +221,15 @@ export class ActiveNode {
         void this.#expiryProposer.tick()
       },
       rebuilding: storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId),
-      progressOf: (peer) => clusterView.status(peer),
+      progressOf: (peer) => {
+        const status = clusterView.status(peer)
+        return (
+          status && {
+            commitIndex: status.commitIndex,
+            lastApplied: status.lastAnswered ?? status.lastApplied,
+          }
+        )
+      },
       peersWithWatchers: () => clusterView.peersWithWatchers(),
       areDisksFull: () => spaceMonitor.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),

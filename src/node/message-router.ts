@@ -139,13 +139,16 @@ export class MessageRouter {
       storage.rebuildingMarker === undefined || storage.rebuildingMarker.hasEntries === true
         ? { index: replica.raft.log.lastIndex, term: replica.raft.log.lastTerm }
         : { index: machine?.lastApplied ?? 0, term: machine?.lastAppliedTerm ?? 0 }
+    const lastApplied = machine?.lastApplied ?? 0
+    const lastAnswered = replica.raft.log.appliedIndex
     return {
       type: 'status',
       version,
       role,
       term,
       commitIndex,
-      lastApplied: machine?.lastApplied ?? 0,
+      lastApplied,
+      ...(role === 'leader' && lastAnswered < lastApplied && { lastAnswered }),
       clock: clock.wall(),
       freeBytes: spaceMonitor.freeBytes,
       alarms: [

@@ -173,6 +173,7 @@ const messages: Readonly<Record<string, PeerMessage>> = {
     disk: { isSick: true, writeMs: { log: 7, state: 8 } },
   },
   'status of a node with watchers': { ...shortStatus, hasWatchers: true },
+  'status of a leader during an apply': { ...shortStatus, lastAnswered: 1 },
   'status with the fields of 0.5.0': {
     ...shortStatus,
     holdUpgrade: true,

@@ -1,6 +1,7 @@
 // Tells whether the leader's apply has fallen behind its commits. A follower that applies faster than the leader
 // answers its own clients early, so the duration of its calls does not show that the log is filling up.
 
+/** `lastApplied` leaves out an apply that is still running, because its clients are still waiting. */
 export type ApplyProgress = { readonly commitIndex: number; readonly lastApplied: number }
 
 export type LeaderLagOptions = {

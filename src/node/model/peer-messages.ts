@@ -112,6 +112,11 @@ export const statusShape = closedObject({
   term: uint53,
   commitIndex: uint53,
   lastApplied: uint53,
+  /**
+   * Sent by a leader in the middle of an apply: the index before that apply. The clients of later entries get
+   * their responses only at its end. Nodes up to 0.5.0 never send this field.
+   */
+  lastAnswered: Type.Optional(uint53),
   /** The sender's wall clock, in milliseconds since the epoch. */
   clock: uint53,
   /**

@@ -23,24 +23,31 @@ function slowDownApply(cluster: SimulatedCluster, id: string, msPerCommand: numb
   }
 }
 
-it(
-  'bulk writes at a slow leader end in time, although the followers are flooded',
-  inVirtualTime(async () => {
-    await using cluster = await startScheduleCluster()
-    const leader = await cluster.leader()
-    for (const id of cluster.ids) slowDownApply(cluster, id, id === leader ? 200 : 100)
-    const end = performance.now() + 12_000
-    const errors: string[] = []
-    const flood = async (id: string) => {
-      while (performance.now() < end) {
-        const options = { token, store: 'default', deadline: performance.now() + 5000, keyCount: 1000 }
-        await changeThrough(cluster.node(id), { type: 'set', key: 'k', value: 'v' }, options).catch(
-          ({ code }) => errors.push(code),
-        )
-        await delay(10)
+// The second leader cannot finish the first windows of all nodes in time. Those fill before any lag shows.
+it.each([
+  { leaderMs: 200, settlingMs: 0 },
+  { leaderMs: 330, settlingMs: 5000 },
+])(
+  'bulk writes at a slow leader end in time, although the followers are flooded: %j',
+  ({ leaderMs, settlingMs }) =>
+    inVirtualTime(async () => {
+      await using cluster = await startScheduleCluster()
+      const leader = await cluster.leader()
+      for (const id of cluster.ids) slowDownApply(cluster, id, id === leader ? leaderMs : 100)
+      const settledAt = performance.now() + settlingMs
+      const end = settledAt + 12_000
+      const errors: string[] = []
+      const flood = async (id: string) => {
+        while (performance.now() < end) {
+          const hasSettled = performance.now() >= settledAt
+          const options = { token, store: 'default', deadline: performance.now() + 5000, keyCount: 1000 }
+          await changeThrough(cluster.node(id), { type: 'set', key: 'k', value: 'v' }, options).catch(
+            ({ code }) => hasSettled && errors.push(code),
+          )
+          await delay(10)
+        }
       }
-    }
-    await Promise.all(cluster.ids.flatMap((id) => [flood(id), flood(id), flood(id)]))
-    expect(errors).not.toContain('outcome-unknown')
-  }),
+      await Promise.all(cluster.ids.flatMap((id) => [flood(id), flood(id), flood(id)]))
+      expect(errors).not.toContain('outcome-unknown')
+    })(),
 )
