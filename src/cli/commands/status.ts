@@ -41,8 +41,13 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
     connectionTimeoutMs > slowNodeWaitMs
   ) {
     const firstLateResponse = await firstResponse(queryAll(connectionTimeoutMs - slowNodeWaitMs))
-    if (firstLateResponse !== undefined)
-      return views.map((view) => (view.endpoint === firstLateResponse.endpoint ? firstLateResponse : view))
+    if (firstLateResponse !== undefined) {
+      // The other nodes may have started meanwhile too, so their first errors are out of date.
+      const laterViews = await Promise.all(queryAll(slowNodeWaitMs))
+      return laterViews.map((view) =>
+        view.endpoint === firstLateResponse.endpoint && !hasResponded(view) ? firstLateResponse : view,
+      )
+    }
   }
   if (views.some(hasResponded)) return views
   // Prefer an error that a node has sent, because it says more than the failure to reach another node.

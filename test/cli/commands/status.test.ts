@@ -1,5 +1,6 @@
 // Tests which node's view `trivet status` shows, and its notes about the other nodes.
 
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished } from 'vitest'
 import {
   bestViewOf,
@@ -14,6 +15,7 @@ import {
 import type { ClusterDescription, MemberDescription } from '../../../src/protocol/cluster.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { FakeApi } from '../../support/fake-cluster.ts'
+import type { Fault } from '../../support/fault-proxy.ts'
 import { freePorts } from '../../support/ports.ts'
 
 function member(id: string, self: string, more: Partial<MemberDescription> = {}): MemberDescription {
@@ -158,4 +160,19 @@ it("trivet status queries every endpoint, and fails only if none reports the clu
   await expect(queryEndpoints({ ...connection, token: 'wrong' })).rejects.toMatchObject({
     code: 'unauthenticated',
   })
+})
+
+it('trivet status reports no old errors of nodes that start while it waits', async () => {
+  const server = await FakeApi.start()
+  onTestFinished(() => server.close())
+  const proxies = [await server.proxy(), await server.proxy()]
+  // Longer than the first round of queries.
+  const until = delay(1500)
+  for (const { faults } of proxies) faults.push(...Array<Fault>(20).fill({ type: 'stalled', until }))
+  const views = await queryEndpoints({
+    endpoints: proxies.map(({ url }) => url),
+    token: 'secret',
+    timeout: '30s',
+  })
+  expect(views.map((seen) => 'cluster' in seen)).toEqual([true, true])
 })
