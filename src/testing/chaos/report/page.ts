@@ -80,7 +80,7 @@ function headline(outcome: ChaosOutcome): string {
 function describeVerdict(outcome: ChaosOutcome): string {
   const { options, steps, durationMs, replicas } = outcome
   const { type } = conclusionOf(outcome)
-  const runDescription = `${options.nodes} nodes, ${Math.round(durationMs / 1000)} s, ${steps.length} faults one after the other`
+  const runDescription = `${options.nodes} nodes, ${Math.round(durationMs / 1000)} s, ${steps.length} steps with faults`
   if (type === 'overloaded' || type === 'undecided') return `${runDescription}.`
   if (type === 'violated')
     return `${runDescription}. The responses to clients or the data of the nodes violate Trivet's guarantees; see below.`
