@@ -42,7 +42,7 @@ export function sessionSaver(store: Store): (key: string, save: SessionSave) => 
   }
 }
 
-/** Whether two consecutive saves either both succeed or both fail. */
+/** Whether two consecutive saves either both find their expected generation, or neither does. */
 function haveSameOutcome(first: SessionSave, second: SessionSave): boolean {
   return (
     first.ttlMs > 0 &&
