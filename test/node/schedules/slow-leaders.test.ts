@@ -51,3 +51,26 @@ it.each([
       expect(errors).not.toContain('outcome-unknown')
     })(),
 )
+
+it(
+  'a distant leader that keeps up does not hold back the bulk writes of its followers',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster()
+    await cluster.leader()
+    cluster.network.change({ delay: { min: 100, max: 120 } })
+    for (const id of cluster.ids) slowDownApply(cluster, id, 5)
+    const end = performance.now() + 5000
+    const errors: string[] = []
+    const flood = async (id: string) => {
+      while (performance.now() < end) {
+        const options = { token, store: 'default', deadline: performance.now() + 5000, keyCount: 1000 }
+        await changeThrough(cluster.node(id), { type: 'set', key: 'k', value: 'v' }, options).catch(
+          ({ code }) => errors.push(code),
+        )
+        await delay(10)
+      }
+    }
+    await Promise.all(cluster.ids.flatMap((id) => Array.from({ length: 5 }, () => flood(id))))
+    expect(errors).toEqual([])
+  }),
+)
