@@ -176,3 +176,13 @@ it('trivet status reports no old errors of nodes that start while it waits', asy
   })
   expect(views.map((seen) => 'cluster' in seen)).toEqual([true, true])
 })
+
+it('trivet status keeps the late response of a node that is always slow', async () => {
+  const server = await FakeApi.start()
+  onTestFinished(() => server.close())
+  const proxy = await server.proxy()
+  // Longer than the first and the last round of queries.
+  proxy.faults.push(...Array<Fault>(20).fill({ type: 'slow', milliseconds: 1200 }))
+  const views = await queryEndpoints({ endpoints: [proxy.url], token: 'secret', timeout: '30s' })
+  expect(views.map((seen) => 'cluster' in seen)).toEqual([true])
+})
