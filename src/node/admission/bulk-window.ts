@@ -205,7 +205,10 @@ export class BulkWindow {
     const finish = (appliedKeys: number): void => {
       const now = this.#options.clock.monotonic()
       if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
-      this.#options.leaderLag.whenCaughtUp(() => release(appliedKeys))
+      // The keys fade while they wait for the leader. Otherwise each of its long applies would widen the window.
+      this.#options.leaderLag.whenCaughtUp(() =>
+        release(appliedKeys * Math.exp((now - this.#options.clock.monotonic()) / windowMs)),
+      )
     }
     // The commands may still be in the log. Otherwise clients that hang up could fill it.
     const finishLater = () => this.#options.waitUntilApplied().then(() => finish(0))

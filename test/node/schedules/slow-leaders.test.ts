@@ -23,19 +23,20 @@ function slowDownApply(cluster: SimulatedCluster, id: string, msPerCommand: numb
   }
 }
 
-// The second leader cannot finish the first windows of all nodes in time. Those fill before any lag shows.
+// The slowest leader cannot finish the first windows of all nodes in time. Those fill before any lag shows.
 it.each([
-  { leaderMs: 200, settlingMs: 0 },
-  { leaderMs: 330, settlingMs: 5000 },
+  { leaderMs: 200, callers: 3, settlingMs: 0 },
+  { leaderMs: 200, callers: 8, settlingMs: 0 },
+  { leaderMs: 330, callers: 3, settlingMs: 5000 },
 ])(
   'bulk writes at a slow leader end in time, although the followers are flooded: %j',
-  ({ leaderMs, settlingMs }) =>
+  ({ leaderMs, callers, settlingMs }) =>
     inVirtualTime(async () => {
       await using cluster = await startScheduleCluster()
       const leader = await cluster.leader()
       for (const id of cluster.ids) slowDownApply(cluster, id, id === leader ? leaderMs : 100)
       const settledAt = performance.now() + settlingMs
-      const end = settledAt + 12_000
+      const end = settledAt + 20_000
       const errors: string[] = []
       const flood = async (id: string) => {
         while (performance.now() < end) {
@@ -47,7 +48,7 @@ it.each([
           await delay(10)
         }
       }
-      await Promise.all(cluster.ids.flatMap((id) => [flood(id), flood(id), flood(id)]))
+      await Promise.all(cluster.ids.flatMap((id) => Array.from({ length: callers }, () => flood(id))))
       expect(errors).not.toContain('outcome-unknown')
     })(),
 )
