@@ -41,6 +41,9 @@ export const minBulkKeys = 50
 export const minWindowKeys = 5000
 const windowMs = 500
 
+/** For a call near its deadline, this fraction of the time that it has left replaces `windowMs`. */
+const maxWindowFraction = 1 / 3
+
 /** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
 const minWindowKeysWhileBehind = 1000
 
@@ -82,8 +85,8 @@ export class BulkWindow {
     return this.#waitingCalls.size + this.#waitingRequests.size
   }
 
-  mustWait({ keyCount = 0, team }: WaitOptions): boolean {
-    return keyCount >= minBulkKeys && this.#hasQueue && !this.#mayOvertake(team)
+  mustWait({ keyCount = 0, team, deadline }: WaitOptions): boolean {
+    return keyCount >= minBulkKeys && this.#hasQueue(deadline) && !this.#mayOvertake(team)
   }
 
   /** Calls `propose` when the window has room, and settles with its results. Or refuses all commands. */
@@ -95,7 +98,7 @@ export class BulkWindow {
     const { keyCount = 0 } = wait
     if (keyCount < minBulkKeys) return propose()
     if (!this.mustWait(wait)) {
-      const proposal = this.#start(wait, propose, { overtakes: this.#hasQueue })
+      const proposal = this.#start(wait, propose, { overtakes: this.#hasQueue(wait.deadline) })
       this.#advance()
       return proposal
     }
@@ -110,7 +113,7 @@ export class BulkWindow {
   async waitForRoom(wait: WaitOptions): Promise<void> {
     // Each arrival lets one request go, so that the ticks do not limit the rate of requests with few keys.
     this.#advance()
-    if ((this.waitingCount === 0 && !this.#isFull) || this.#mayOvertake(wait.team)) return
+    if ((this.waitingCount === 0 && !this.#isFull(wait.deadline)) || this.#mayOvertake(wait.team)) return
     // The request counts as large, so that no later request of its team overtakes it.
     const refusal = await this.#wait(
       this.#waitingRequests,
@@ -161,13 +164,15 @@ export class BulkWindow {
     return waiter.promise
   }
 
-  get #hasQueue(): boolean {
-    return this.#waitingCalls.size > 0 || this.#isFull
+  #hasQueue(deadline: number): boolean {
+    return this.#waitingCalls.size > 0 || this.#isFull(deadline)
   }
 
-  get #isFull(): boolean {
+  #isFull(deadline: number): boolean {
     const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
-    return this.#proposedKeys - this.#overtakingKeys >= minKeys + this.#recentKeys
+    const allowedMs = maxWindowFraction * Math.max(0, deadline - this.#options.clock.monotonic())
+    const grownKeys = this.#recentKeys * Math.min(1, allowedMs / windowMs)
+    return this.#proposedKeys - this.#overtakingKeys >= minKeys + grownKeys
   }
 
   #mayOvertake(team: string | undefined): boolean {
@@ -233,7 +238,7 @@ export class BulkWindow {
       for (const call of queue) {
         const { waiter, start } = call
         if (waiter.deadline < this.#minDeadline) this.#end(call, overloadedError())
-        else if (this.#isFull) return
+        else if (this.#isFull(waiter.deadline)) return
         else if (start === undefined) {
           // The request's keys are not known yet. So the next request follows when they are, or at a tick.
           this.#end(call, [])

@@ -150,6 +150,21 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(40)
   })
 
+  it.each([
+    [1500, 35],
+    [750, 20],
+    [150, 8],
+  ])(
+    'has, for calls with %i ms left, room for %i thousand keys after it has grown',
+    async (deadline, calls) => {
+      const { inLog, apply, load } = setUp()
+      void load(1, { keyCount: 30_000 })
+      await apply()
+      void load(40, { deadline })
+      expect(inLog).toHaveLength(calls)
+    },
+  )
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
