@@ -165,6 +165,16 @@ describe('the window for bulk writes', () => {
     },
   )
 
+  it('stays narrow for waiting calls that have little time left', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply()
+    await apply(10_000)
+    void load(40, { deadline: 10_750 })
+    await apply()
+    expect(inLog).toHaveLength(21)
+  })
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
