@@ -108,7 +108,7 @@ export class AdmissionControl {
       this.#sessionOrder.hasEarlierCallInSession(commands)
     )
       return this.#executeInOrder(commands, expensiveParts, options)
-    return this.#window.run(commands, options, () => this.#options.propose(commands, options))
+    return this.#window.runNow(options, () => this.#options.propose(commands, options))
   }
 
   /** See `NodeApi.waitForBulkRoom`. */

@@ -95,18 +95,21 @@ export class BulkWindow {
     wait: WaitOptions,
     propose: () => Promise<CommandResults>,
   ): Promise<CommandResults> {
-    const { keyCount = 0 } = wait
-    if (keyCount < minBulkKeys) return propose()
-    if (!this.mustWait(wait)) {
-      const proposal = this.#start(wait, propose, { overtakes: this.#hasQueue(wait.deadline) })
-      this.#advance()
-      return proposal
-    }
+    if (!this.mustWait(wait)) return this.runNow(wait, propose)
     let bytes = 0
     for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
     return this.#wait(this.#waitingCalls, wait, bytes, () => this.#start(wait, propose)).then((results) =>
       results instanceof TrivetError ? failAll(commands, results) : results,
     )
+  }
+
+  /** Like `run`, after `mustWait` has returned false. That depends on the time, so a second check could differ. */
+  runNow(wait: WaitOptions, propose: () => Promise<CommandResults>): Promise<CommandResults> {
+    const { keyCount = 0 } = wait
+    if (keyCount < minBulkKeys) return propose()
+    const proposal = this.#start(wait, propose, { overtakes: this.#hasQueue(wait.deadline) })
+    this.#advance()
+    return proposal
   }
 
   /** See `NodeApi.waitForBulkRoom`. */

@@ -28,8 +28,12 @@ function nameOf(command: Command): string {
   return String('prefix' in command ? command.prefix : 'key' in command && command.key)
 }
 
-function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
+function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20, msPerClockReading = 0 } = {}) {
   let now = 0
+  const monotonic = () => {
+    now += msPerClockReading
+    return now
+  }
   const proposed: string[] = []
   const inLog: ((error?: TrivetError) => void)[] = []
   const caughtUp = Promise.withResolvers<void>()
@@ -66,7 +70,7 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20 } = {}) {
     barrier: () => caughtUp.promise,
     broadcastRequest: () => {},
     onEnqueue: () => {},
-    clock: { ...realClock, monotonic: () => now },
+    clock: { ...realClock, monotonic },
   })
   /** Resolves with `ok` or an error code for each command. */
   const execute = async (commands: readonly Command[], options: Partial<WaitOptions> = {}) => {
@@ -193,6 +197,19 @@ describe('the window for bulk writes', () => {
     void execute([set('small', '')], { keyCount: 49 })
     await nextTurn()
     expect(proposed.slice(5)).toEqual(['small'])
+  })
+
+  it("keeps a session's order if the window narrows while a call is admitted", async () => {
+    for (let deadline = 740; deadline < 860; deadline++) {
+      const { proposed, execute, apply, load } = setUp({ msPerClockReading: 1 })
+      void load(1, { keyCount: 30_000 })
+      await apply()
+      void load(1, { keyCount: 20_000 })
+      void execute([set('a', '', inSession(1, 1))], { keyCount: 50, isOrdered: false, deadline })
+      void execute([set('a', '', inSession(1, 2)), set('b', '', inSession(1, 3))], { isOrdered: false })
+      await nextTurn()
+      expect(proposed[2]).not.toBe('a b')
+    }
   })
 
   it('lets requests be decoded only as room appears, and refuses late requests before that', async () => {
