@@ -41,8 +41,14 @@ export const minBulkKeys = 50
 export const minWindowKeys = 5000
 const windowMs = 500
 
-/** For a call near its deadline, this fraction of the time that it has left replaces `windowMs`. */
+/**
+ * For a call near its deadline, this fraction of the time that it has left replaces `windowMs`. But the window
+ * stays above the duration of the shortest call, because keys that are only travelling delay nobody.
+ */
 const maxWindowFraction = 1 / 3
+
+/** The shortest duration rises by this factor with each slower call, because a new leader may be further away. */
+const shortestCallAging = 1.01
 
 /** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
 const minWindowKeysWhileBehind = 1000
@@ -74,6 +80,7 @@ export class BulkWindow {
   /** The applied keys. The count fades over `windowMs`, but not while no keys are proposed. */
   #recentKeys = 0
   #fadedAt = 0
+  #shortestCallMs = windowMs
   /** When a call would end if it had started at the end of the last call, with a margin. */
   #minDeadline = 0
 
@@ -173,7 +180,8 @@ export class BulkWindow {
 
   #isFull(deadline: number): boolean {
     const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
-    const allowedMs = maxWindowFraction * Math.max(0, deadline - this.#options.clock.monotonic())
+    const leftMs = deadline - this.#options.clock.monotonic()
+    const allowedMs = Math.max(maxWindowFraction * leftMs, durationMargin * this.#shortestCallMs)
     const grownKeys = this.#recentKeys * Math.min(1, allowedMs / windowMs)
     return this.#proposedKeys - this.#overtakingKeys >= minKeys + grownKeys
   }
@@ -212,7 +220,10 @@ export class BulkWindow {
     }
     const finish = (appliedKeys: number): void => {
       const now = this.#options.clock.monotonic()
-      if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
+      if (appliedKeys > 0) {
+        this.#minDeadline = now + durationMargin * (now - startedAt)
+        this.#shortestCallMs = Math.min(shortestCallAging * this.#shortestCallMs, now - startedAt)
+      }
       // The keys fade while they wait for the leader. Otherwise each of its long applies would widen the window.
       this.#options.leaderLag.whenCaughtUp(() =>
         release(appliedKeys * Math.exp((now - this.#options.clock.monotonic()) / windowMs)),

@@ -179,6 +179,18 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(21)
   })
 
+  it('does not count the distance to the other members as a queue, also after it has changed', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1)
+    await apply(100)
+    for (let call = 0; call < 150; call++) {
+      void load(1, { keyCount: 30_000 })
+      await apply(400)
+    }
+    void load(40, { deadline: 60_100 + 500 })
+    expect(inLog).toHaveLength(40)
+  })
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
