@@ -242,6 +242,18 @@ describe('the window for bulk writes', () => {
     expect(events.at(-1)).toBe('decode 5002')
   })
 
+  it.each([
+    [1500, 0],
+    [750, 1],
+  ])('makes, of one request with %i ms left, %i wait before it is decoded', async (deadline, waiting) => {
+    const { control, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply()
+    void load(20)
+    void control.waitForBulkRoom({ deadline })
+    expect(control.waitingCount).toBe(waiting)
+  })
+
   it('counts a call with an unknown outcome until the node has caught up', async () => {
     const { proposed, caughtUp, apply, load } = setUp()
     void load(6)
@@ -377,6 +389,16 @@ describe('a flood of bulk writes', () => {
     expect(proposed).toHaveLength(10)
     void load(2, { team: 'late' })
     expect(proposed).toHaveLength(11)
+  })
+
+  it('loses no room to a team that overtakes because its call has little time left', async () => {
+    const { proposed, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply()
+    void load(1, { keyCount: 20_000, team: 'import' })
+    void load(1, { keyCount: 10_000, team: 'shop', deadline: 750 })
+    void load(40, { team: 'import' })
+    expect(proposed.slice(3)).toHaveLength(15)
   })
 
   it('lets no request overtake a request of its own team that waits to be decoded', async () => {
