@@ -191,6 +191,85 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(40)
   })
 
+  it('stays above the duration of the shortest call, with a margin, however fast a refusal is', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply(200)
+    void load(1)
+    await apply(0, new TrivetError('no-leader', ''))
+    void load(40, { deadline: 200 + 300 })
+    expect(inLog).toHaveLength(23)
+  })
+
+  it('does not take a few slow calls for the distance to the other members', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1)
+    await apply(10)
+    for (let call = 0; call < 10; call++) {
+      void load(1, { keyCount: 30_000 })
+      await apply(400)
+    }
+    void load(40, { deadline: 4010 + 300 })
+    expect(inLog).toHaveLength(16)
+  })
+
+  it('refuses no call because of a slow call that ended before the node was idle', async () => {
+    const { control, apply, load } = setUp()
+    void load(1)
+    await apply(4000)
+    void load(7)
+    control.tick(4000)
+    expect(control.waitingCount).toBe(1)
+  })
+
+  it('refuses a call at once if the oldest call has waited longer than it may', async () => {
+    const { control, apply, load } = setUp()
+    void load(1, { keyCount: 1 })
+    void load(6)
+    await apply(1000)
+    const late = load(1, { deadline: 1000 + 1200 })
+    expect(control.waitingCount).toBe(1)
+    expect(await late).toEqual(['overloaded'])
+  })
+
+  it('keeps neither the place nor the bytes of a call whose client has hung up', async () => {
+    const { control, execute, load } = setUp({ maxBytes: 1200 })
+    const client = new AbortController()
+    const write = (signal?: AbortSignal) =>
+      void execute([set('a', 'v'.repeat(1000))], { keyCount: 1000, signal }).catch(() => 'hung up')
+    void load(5)
+    write(client.signal)
+    client.abort()
+    write(client.signal)
+    expect(control.waitingCount).toBe(0)
+    for (let call = 0; call < 3; call++) write()
+    expect(control.waitingCount).toBe(2)
+  })
+
+  it('refuses requests that wait to be decoded when their time is up, or the node stops', async () => {
+    const { control, load } = setUp()
+    void load(5)
+    const codes = [1000, 5000].map((deadline) =>
+      control.waitForBulkRoom({ deadline }).catch(({ code }) => code),
+    )
+    control.tick(800)
+    control.close(new TrivetError('shutting-down', ''))
+    expect(control.waitingCount).toBe(0)
+    expect(await Promise.all(codes)).toEqual(['overloaded', 'shutting-down'])
+  })
+
+  it('lets the next request be decoded without a tick, when a call starts or a request arrives', async () => {
+    const { control, apply, load } = setUp()
+    void load(5)
+    for (let request = 0; request < 4; request++) void control.waitForBulkRoom({ deadline: 5000 })
+    await apply()
+    expect(control.waitingCount).toBe(3)
+    void load(1, { keyCount: 50 })
+    expect(control.waitingCount).toBe(2)
+    void control.waitForBulkRoom({ deadline: 5000 })
+    expect(control.waitingCount).toBe(2)
+  })
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
