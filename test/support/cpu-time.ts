@@ -10,6 +10,20 @@ export function threadCpuMs(): number {
 }
 
 /**
+ * Runs `work` three times, and returns the CPU time of the cheapest run, in milliseconds. Use it for work of
+ * less than a second: test files share their worker's heap, so one garbage collection can cost 200 ms.
+ */
+export async function leastCpuMs(work: () => unknown): Promise<number> {
+  let least = Number.POSITIVE_INFINITY
+  for (let run = 0; run < 3; run++) {
+    const before = threadCpuMs()
+    await work()
+    least = Math.min(least, threadCpuMs() - before)
+  }
+  return least
+}
+
+/**
  * The CPU time that all threads of a process have used so far, in milliseconds, with a resolution of 10 ms.
  * Linux only.
  */

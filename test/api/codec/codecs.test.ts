@@ -18,7 +18,7 @@ import { formatDuration, parseDuration } from '../../../src/protocol/duration.ts
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { decodeCursor, encodeCursor } from '../../../src/service/cursor.ts'
 import { storedContentType } from '../../../src/service/input/media-type.ts'
-import { threadCpuMs } from '../../support/cpu-time.ts'
+import { leastCpuMs } from '../../support/cpu-time.ts'
 
 function codeOf(run: () => unknown): string | undefined {
   try {
@@ -216,13 +216,14 @@ test('the Content-Type check accepts only valid header values, and stays fast on
       }
     }),
   )
-  const began = threadCpuMs()
-  for (const evil of ['; ', ';', ' ;', '; a=b', '; a="\\"']) {
-    expect(codeOf(() => storedContentType(`a/b${evil.repeat(Math.floor(250 / evil.length))}\x01`))).toBe(
-      'invalid-request',
-    )
-  }
-  expect(threadCpuMs() - began).toBeLessThan(100)
+  const cpuMs = await leastCpuMs(() => {
+    for (const evil of ['; ', ';', ' ;', '; a=b', '; a="\\"']) {
+      expect(codeOf(() => storedContentType(`a/b${evil.repeat(Math.floor(250 / evil.length))}\x01`))).toBe(
+        'invalid-request',
+      )
+    }
+  })
+  expect(cpuMs).toBeLessThan(100)
 })
 
 test('a duration round-trips through formatting and parsing', async () => {

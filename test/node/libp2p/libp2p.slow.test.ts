@@ -17,7 +17,7 @@ import { loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
 import type { Hello } from '../../../src/node/transport.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
-import { threadCpuMs } from '../../support/cpu-time.ts'
+import { leastCpuMs } from '../../support/cpu-time.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../cluster-ids.ts'
@@ -139,18 +139,21 @@ describe('libp2p', () => {
     await eventually('the connection', () => a.transport.isConnected(b.id))
     const header = Buffer.from('\x13/multistream/1.0.0\n')
     const undecodable = Buffer.alloc(1_000_000, 0xfa).fill(0x40, 8)
+    let connections = 0
     for (const before of [Buffer.alloc(0), header, Buffer.concat([header, Buffer.from('\x04/no\n')])]) {
-      const begun = threadCpuMs()
-      const socket = connect(port, '127.0.0.1', () => socket.write(Buffer.concat([before, undecodable])))
-      await new Promise((resolve) => {
-        socket
-          .on('error', () => undefined)
-          .on('close', resolve)
-          .resume()
+      const cpuMs = await leastCpuMs(async () => {
+        connections += 1
+        const socket = connect(port, '127.0.0.1', () => socket.write(Buffer.concat([before, undecodable])))
+        await new Promise((resolve) => {
+          socket
+            .on('error', () => undefined)
+            .on('close', resolve)
+            .resume()
+        })
       })
-      expect(threadCpuMs() - begun).toBeLessThan(900)
+      expect(cpuMs).toBeLessThan(900)
     }
-    await eventually('the refusal', () => a.transport.counters().refusedConnections === 3)
+    await eventually('the refusal', () => a.transport.counters().refusedConnections === connections)
     expect(a.transport.isConnected(b.id)).toBe(true)
   })
 
@@ -167,20 +170,21 @@ describe('libp2p', () => {
     const { recorder: a, listen } = await make('a')
     await a.start([])
     const encrypted = { connectionEncrypters: [libp2pNoise()], streamMuxers: [yamux()] }
-    const nonMember = await createLibp2p({ transports: [tcp()], ...encrypted })
-    try {
-      const connection = await nonMember.dial(multiaddr(`${listen}/p2p/${a.id}`))
-      const muxer = Reflect.get(connection, 'muxer') as StreamMuxer
-      const stream = await muxer.createStream({})
-      const begun = threadCpuMs()
-      const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
-      const undecodable = Buffer.alloc(200_000, 0xfa).fill(0x40, 8)
-      stream.send(Buffer.concat([Buffer.from('\x13/multistream/1.0.0\n'), undecodable]))
-      await closed
-      expect(threadCpuMs() - begun).toBeLessThan(500)
-    } finally {
-      await nonMember.stop()
-    }
+    const cpuMs = await leastCpuMs(async () => {
+      const nonMember = await createLibp2p({ transports: [tcp()], ...encrypted })
+      try {
+        const connection = await nonMember.dial(multiaddr(`${listen}/p2p/${a.id}`))
+        const muxer = Reflect.get(connection, 'muxer') as StreamMuxer
+        const stream = await muxer.createStream({})
+        const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
+        const undecodable = Buffer.alloc(200_000, 0xfa).fill(0x40, 8)
+        stream.send(Buffer.concat([Buffer.from('\x13/multistream/1.0.0\n'), undecodable]))
+        await closed
+      } finally {
+        await nonMember.stop()
+      }
+    })
+    expect(cpuMs).toBeLessThan(500)
   })
 
   test('sends an unknown peer the reason for its rejection, and reports it once (rule 15)', async () => {

@@ -6,7 +6,7 @@ import type { Command, Operation } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
-import { threadCpuMs } from '../../support/cpu-time.ts'
+import { leastCpuMs } from '../../support/cpu-time.ts'
 import {
   bootstrapRecord,
   bytes,
@@ -100,9 +100,9 @@ it('does not slow a range delete down when other ranges have tombstones', async 
   const fill = (prefix: string, length: number) => Array.from({ length }, (_, n) => set(prefix + n, 'v'))
   const cpuOfEmptyRanges = async () => {
     await machine.state.flush()
-    const before = threadCpuMs()
-    for (let left = 200; left > 0; left--) await machine.run(deleteRange('z'))
-    return threadCpuMs() - before
+    return leastCpuMs(async () => {
+      for (let left = 200; left > 0; left--) await machine.run(deleteRange('z'))
+    })
   }
   const alone = await cpuOfEmptyRanges()
   for (const prefix of 'abcdefghijklmnop')
