@@ -1,7 +1,8 @@
 // The conditional save of @fastify/session. A session gets a new generation when it is regenerated, such as
 // at a login. A request that is still running must not bring back a destroyed session or an older generation.
 
-import type { Store } from '../sdk/index.ts'
+import type { ErrorCode, Store } from '../sdk/index.ts'
+import { isTrivetError } from '../sdk/support/failures.ts'
 import { expiringIn } from './values.ts'
 
 type SessionSave = {
@@ -11,7 +12,12 @@ type SessionSave = {
   readonly ttlMs: number
 }
 
-type Turn = { save: SessionSave; hasStarted: boolean; readonly saved: Promise<void> }
+type WaitingSave = SessionSave & { resolve(): void; reject(error: unknown): void }
+
+type Turn = { readonly saves: WaitingSave[]; hasStarted: boolean; readonly ended: Promise<void> }
+
+/** `request-too-large` comes from a proxy with a lower limit than the store's. */
+const tooLargeCodes: readonly ErrorCode[] = ['value-too-large', 'request-too-large', 'quota-exceeded']
 
 /**
  * Creates a function that replaces the session at a key. That function rejects with the code `ENOENT` if the
@@ -22,23 +28,36 @@ type Turn = { save: SessionSave; hasStarted: boolean; readonly saved: Promise<vo
  */
 export function sessionSaver(store: Store): (key: string, save: SessionSave) => Promise<void> {
   const lastTurns = new Map<string, Turn>()
-  return (key, save) => {
-    const last = lastTurns.get(key)
-    if (last !== undefined && !last.hasStarted && haveSameOutcome(last.save, save)) {
-      last.save = save
-      return last.saved
-    }
+  const addTurn = (key: string, first: WaitingSave) => {
     const run = async () => {
       turn.hasStarted = true
-      try {
-        await replaceSession(store, key, turn.save)
-      } finally {
-        if (lastTurns.get(key) === turn) lastTurns.delete(key)
-      }
+      await writeLastThatFits(store, key, turn.saves)
+      if (lastTurns.get(key) === turn) lastTurns.delete(key)
     }
-    const turn: Turn = { save, hasStarted: false, saved: Promise.resolve(last?.saved).then(run, run) }
+    const ended = Promise.resolve(lastTurns.get(key)?.ended).then(run)
+    const turn: Turn = { saves: [first], hasStarted: false, ended }
     lastTurns.set(key, turn)
-    return turn.saved
+  }
+  return (key, save) =>
+    new Promise((resolve, reject) => {
+      const waiting = { ...save, resolve, reject }
+      const turn = lastTurns.get(key)
+      const last = turn?.hasStarted === false ? turn.saves.at(-1) : undefined
+      if (last !== undefined && haveSameOutcome(last, save)) turn?.saves.push(waiting)
+      else addTurn(key, waiting)
+    })
+}
+
+/** Settles and removes all `saves`, and never rejects. A save that is too large fails alone. */
+async function writeLastThatFits(store: Store, key: string, saves: WaitingSave[]): Promise<void> {
+  for (let last = saves.at(-1); last !== undefined; last = saves.at(-1)) {
+    try {
+      await replaceSession(store, key, last)
+      for (const { resolve } of saves.splice(0)) resolve()
+    } catch (error) {
+      const isTooLarge = isTrivetError(error) && tooLargeCodes.includes(error.code)
+      for (const { reject } of saves.splice(isTooLarge ? -1 : 0)) reject(error)
+    }
   }
 }
 

@@ -170,6 +170,28 @@ describe('a conditional save of @fastify/session', () => {
     expect(await store.exists('session/a')).toBe(false)
   })
 
+  it('fails only the saves that are too large, and writes the last one that fits', async () => {
+    const { revision } = await store.setJson('session/a', session('one'))
+    const save = saveAtNewServer()
+    const large = (bytes: number) => ({ ...session('one'), text: 'x'.repeat(bytes) })
+    const sessions = [session('one', 1), session('one', 2), large(2 ** 20), large(2 ** 21)]
+    const outcomes = await outcomesOf(sessions.map((next) => save('a', 'one', next)))
+    expect(outcomes).toEqual(['saved', 'saved', 'value-too-large', 'value-too-large'])
+    const entry = await onlySession()
+    expect([entry.json(), entry.revision]).toEqual([session('one', 2), revision + 1])
+  })
+
+  it("fails only the save that would exceed the store's quota", async () => {
+    await client.createStore({ name: 'small', maxBytes: 1000 })
+    const small = client.store('small')
+    await small.setJson('session/a', session('one'))
+    const save = promisify(fastifySessions({ store: small }).compareAndSet)
+    const sessions = [session('one', 1), { ...session('one'), text: 'x'.repeat(1000) }]
+    const outcomes = await outcomesOf(sessions.map((next) => save('a', 'one', next)))
+    expect(outcomes).toEqual(['saved', 'quota-exceeded'])
+    expect(await small.getJson('session/a')).toEqual(session('one', 1))
+  })
+
   it('joins a waiting save after an earlier save has ended', async () => {
     const { revision } = await store.setJson('session/a', session('one'))
     const save = saveAtNewServer()
