@@ -3,6 +3,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import type { MessagePort } from 'node:worker_threads'
 import { maxUnreservedBytes } from '../budget/budget.ts'
+import { minBulkKeys } from '../node/admission/bulk-window.ts'
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageApi } from '../node/monitoring/usage-meter.ts'
 import type {
@@ -239,13 +240,15 @@ export class NodeHost {
         node
           .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
             deadline: deadlineOf(epochDeadline),
+            // Small writes get no signal, which would slow down every one of them.
+            signal: (options.keyCount ?? 0) < minBulkKeys ? undefined : this.#newAbortSignal(id),
             ...options,
           })
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),
           ),
-      bulkRoom: ({ epochDeadline, team }: DeadlineParam & Pick<WaitOptions, 'team'>) =>
-        node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline), team }),
+      bulkRoom: ({ epochDeadline, team }: DeadlineParam & Pick<WaitOptions, 'team'>, id: number) =>
+        node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline), team, signal: this.#newAbortSignal(id) }),
       revision: async (
         { epochDeadline, revision, ...target }: DeadlineParam & ReadTarget & { revision: number },
         id: number,

@@ -5,6 +5,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { MessagePort } from 'node:worker_threads'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createApi } from '../../src/api/server.ts'
+import type { WaitOptions } from '../../src/node/node-api.ts'
 import { createService } from '../../src/service/service.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
@@ -242,6 +243,29 @@ describe('a client that disconnects', () => {
     gone.abort()
     await eventually(() => expect(node.hub.size).toBe(0))
   })
+
+  it.each(['waitForBulkRoom', 'executeEncoded'] as const)(
+    "a client's disconnect ends the wait of its bulk write in %s",
+    async (method) => {
+      const { node, remote } = await setUp()
+      const reached = Promise.withResolvers<WaitOptions>()
+      node[method] = (...params: unknown[]) => {
+        reached.resolve(params.at(-1) as WaitOptions)
+        return new Promise<never>(() => {})
+      }
+      const gone = new AbortController()
+      const wait = { deadline: performance.now() + 60_000, signal: gone.signal, keyCount: 50 }
+      const waiting =
+        method === 'waitForBulkRoom'
+          ? remote.waitForBulkRoom(wait)
+          : remote.executeMany([set('k', 'v')], wait)
+      const { signal } = await reached.promise
+      expect(signal?.aborted).toBe(false)
+      gone.abort()
+      await expect(waiting).rejects.toThrow('abort')
+      await eventually(() => expect(signal?.aborted).toBe(true))
+    },
+  )
 
   it("a client's disconnect ends its wait for a revision", async () => {
     const { node, remote } = await setUp()
