@@ -47,8 +47,11 @@ const windowMs = 500
  */
 const maxWindowFraction = 1 / 3
 
-/** The shortest duration rises by this factor with each slower call, because a new leader may be further away. */
-const shortestCallAging = 1.01
+/**
+ * The distance can grow, so a call that finds the window empty may raise the shortest duration, up to this factor.
+ * Other calls must not, or a long flood would take its own queue for the distance.
+ */
+const maxShortestCallGrowth = 2
 
 /** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
 const minWindowKeysWhileBehind = 1000
@@ -206,6 +209,7 @@ export class BulkWindow {
   ): Promise<CommandResults> {
     const { keyCount = 0 } = wait
     const startedAt = this.#fade()
+    const maxGrowth = this.#proposedKeys === 0 ? maxShortestCallGrowth : 1
     this.#proposedKeys += keyCount
     if (overtakes) this.#overtakingKeys += keyCount
     this.#countTeamKeys(wait, 1)
@@ -222,7 +226,7 @@ export class BulkWindow {
       const now = this.#options.clock.monotonic()
       if (appliedKeys > 0) {
         this.#minDeadline = now + durationMargin * (now - startedAt)
-        this.#shortestCallMs = Math.min(shortestCallAging * this.#shortestCallMs, now - startedAt)
+        this.#shortestCallMs = Math.min(maxGrowth * this.#shortestCallMs, now - startedAt)
       }
       // The keys fade while they wait for the leader. Otherwise each of its long applies would widen the window.
       this.#options.leaderLag.whenCaughtUp(() =>

@@ -183,11 +183,11 @@ describe('the window for bulk writes', () => {
     const { inLog, apply, load } = setUp()
     void load(1)
     await apply(100)
-    for (let call = 0; call < 150; call++) {
+    for (let call = 0; call < 5; call++) {
       void load(1, { keyCount: 30_000 })
       await apply(400)
     }
-    void load(40, { deadline: 60_100 + 500 })
+    void load(40, { deadline: 2100 + 500 })
     expect(inLog).toHaveLength(40)
   })
 
@@ -205,12 +205,12 @@ describe('the window for bulk writes', () => {
     const { inLog, apply, load } = setUp()
     void load(1)
     await apply(10)
-    for (let call = 0; call < 10; call++) {
+    for (let call = 0; call < 2; call++) {
       void load(1, { keyCount: 30_000 })
       await apply(400)
     }
-    void load(40, { deadline: 4010 + 300 })
-    expect(inLog).toHaveLength(16)
+    void load(40, { deadline: 810 + 300 })
+    expect(inLog).toHaveLength(14)
   })
 
   it('refuses no call because of a slow call that ended before the node was idle', async () => {
@@ -268,6 +268,20 @@ describe('the window for bulk writes', () => {
     expect(control.waitingCount).toBe(2)
     void control.waitForBulkRoom({ deadline: 5000 })
     expect(control.waitingCount).toBe(2)
+  })
+
+  it('does not take the queue of a long flood for the distance to the other members', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1)
+    await apply(50)
+    // Two calls arrive while one is applied. A call with over nine calls before it misses its deadline.
+    let mostInLog = 0
+    for (let now = 50; now < 20_000; now += 50) {
+      void load(2, { deadline: now + 500 })
+      mostInLog = Math.max(mostInLog, inLog.length)
+      await apply(50)
+    }
+    expect(mostInLog).toBeLessThanOrEqual(10)
   })
 
   it('shrinks again when a call takes long', async () => {
