@@ -43,6 +43,8 @@ export const headers = {
    * may be forgotten.
    */
   session: 'Trivet-Session',
+  /** `client` on a request whose client sends no write while an earlier write of the same key is open. */
+  order: 'Trivet-Order',
   /** On a write: the id that the client has chosen for the write, 1 to 128 visible ASCII characters. */
   idempotencyKey: 'Idempotency-Key',
   /** `true` if the request is a retry, and the response repeats the outcome of the first attempt. */

@@ -11,7 +11,7 @@ import { headers } from '../../protocol/rest.ts'
 export type AllowedOrigins = readonly string[]
 
 const exposedHeaders = [...Object.values(headers), 'ETag', 'Retry-After', 'Server-Timing'].filter(
-  (name) => !/^(Trivet-(Timeout|Session)|Idempotency-Key)$/.test(name),
+  (name) => !/^(Trivet-(Timeout|Session|Order)|Idempotency-Key)$/.test(name),
 )
 
 const allowedHeaders = [
@@ -23,6 +23,7 @@ const allowedHeaders = [
   'Last-Event-ID',
   'traceparent',
   headers.idempotencyKey,
+  headers.order,
   headers.session,
   headers.timeout,
 ]

@@ -1,10 +1,10 @@
 // Reads the bodies and sends the responses of batches and transactions.
 
+import type { IncomingHttpHeaders } from 'node:http'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
-import { idempotencyHeaders } from '../codec/idempotency.ts'
 import {
   type BodyFormat,
   bodyFormatOf,
@@ -49,9 +49,8 @@ export async function readOperationBody(
     memoryPerBodyByte: format === 'json' ? 2 : 1,
   } as const
   const bytes = await bodyReader.read(response, permit, limit)
-  // Reads must not wait for writes, and only these headers show a write before the body is decoded.
-  const isWrite = idempotencyHeaders.some((name) => response.message.headers[name] !== undefined)
-  if (isWrite && bytes.length >= minBulkBodyBytes) await writes.waitForBulkRoom(permit)
+  if (bytes.length >= minBulkBodyBytes && mayWaitUndecoded(response.message.headers))
+    await writes.waitForBulkRoom(permit)
   const body = await decodeBody(format, bytes)
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
@@ -59,6 +58,17 @@ export async function readOperationBody(
   const unknownField = Object.keys(body).find((name) => !allowedFields.includes(name))
   if (unknownField !== undefined) throw invalid(unknownField, `This route has no field ${unknownField}`)
   return { format, fields: { ...body } }
+}
+
+/**
+ * Reads must not wait for writes, and only an idempotency key or a session shows a write before it is decoded. The
+ * node orders a session's writes by their keys, so an undecoded write may wait only if the client keeps that order
+ * itself (`safety.md`, rule 16).
+ */
+function mayWaitUndecoded(headers: IncomingHttpHeaders): boolean {
+  return headers['trivet-session'] === undefined
+    ? headers['idempotency-key'] !== undefined
+    : headers['trivet-order'] === 'client'
 }
 
 type ResultsResponse = {

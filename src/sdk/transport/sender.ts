@@ -3,7 +3,7 @@
 
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
-import { anySignal } from '../support/runtime.ts'
+import { anySignal, isBrowser } from '../support/runtime.ts'
 import { checkDecodedByFetch } from './content-coding.ts'
 import { buildUrl, type Endpoints } from './endpoints.ts'
 import {
@@ -80,6 +80,8 @@ export class Sender {
     const sentAt = performance.now()
     const allowedNodeWaitMs = serverTimeoutMs(options, sentAt)
     headers[fieldNames.timeout] = `${allowedNodeWaitMs}ms`
+    // Nodes up to 0.5.0 do not allow this header in their response to a CORS preflight.
+    if (request.method === 'POST' && !isBrowser) headers[fieldNames.order] = 'client'
     // The secret is validated before it becomes a header. Otherwise the runtime would refuse an invalid
     // header with an error message that contains the secret.
     if (secret !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(secret, 'token')}`

@@ -1,0 +1,44 @@
+// Tests which requests wait for the bulk window before they are decoded (rule 16).
+
+import { expect, it } from 'vitest'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { connect } from '../../../src/sdk/index.ts'
+import { secrets } from '../../support/bootstrap.ts'
+import { startApiFixture } from '../api-fixture.ts'
+
+async function withFullWindow() {
+  const fixture = await startApiFixture()
+  fixture.node.waitForBulkRoom = () => Promise.reject(new TrivetError('overloaded', 'The window is full'))
+  return fixture
+}
+
+it.each([
+  ['waits with an idempotency key', 48 * 1024, { 'idempotency-key': 'a' }, 429],
+  ['does not wait below 48 KiB', 48 * 1024 - 1, { 'idempotency-key': 'a' }, 400],
+  ['does not wait if it may be a read', 48 * 1024, { 'trivet-order': 'client' }, 400],
+  [
+    'does not wait in a session, whose later writes would overtake it',
+    48 * 1024,
+    { 'trivet-session': 'a; seq=1; acked=0' },
+    400,
+  ],
+  [
+    'waits in a session whose client keeps the order',
+    48 * 1024,
+    { 'trivet-session': 'a; seq=1; acked=0', 'trivet-order': 'client' },
+    429,
+  ],
+])('an undecoded transaction %s', async (_, bytes, headers, status) => {
+  const { as } = await withFullWindow()
+  // Only a request that is decoded gets 400 for this body.
+  const body = 'x'.repeat(bytes)
+  const asked = { headers: { ...headers, 'content-type': 'application/json' }, body }
+  expect((await as('POST', '/v1/transactions', asked)).status).toBe(status)
+})
+
+it("the SDK's large writes wait before they are decoded", async () => {
+  const { api } = await withFullWindow()
+  await using client = connect({ endpoints: [api.address.url], token: secrets.admin, timeout: '1s' })
+  const pairs = Array.from({ length: 100 }, (_, n) => [`${n}`, 'x'.repeat(500)] as const)
+  await expect(client.store('default').setMany(pairs)).rejects.toThrow('The window is full')
+})
