@@ -284,6 +284,28 @@ describe('the window for bulk writes', () => {
     expect(mostInLog).toBeLessThanOrEqual(10)
   })
 
+  it('takes the shortest duration also from a call that found other calls in the window', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1)
+    const [endFirst] = inLog.splice(0)
+    void load(1, { keyCount: 30_000 })
+    await apply(100)
+    endFirst?.(new TrivetError('no-leader', ''))
+    await apply()
+    void load(40, { deadline: 100 + 300 })
+    expect(inLog).toHaveLength(14)
+  })
+
+  it('does not take the last call of a burst for the distance to the other members', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1)
+    void load(1, { keyCount: 30_000 })
+    await apply(100)
+    await apply(300)
+    void load(40, { deadline: 400 + 300 })
+    expect(inLog).toHaveLength(15)
+  })
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
