@@ -267,6 +267,29 @@ describe('a client that disconnects', () => {
     },
   )
 
+  it("a client's disconnect ends no other client's bulk write, and the end of their thread ends all", async () => {
+    const node = await FakeNode.start(bootstrapRecord)
+    onTestFinished(() => node.close())
+    const { node: remote, close } = await serveOverPort(node)
+    const waits: WaitOptions[] = []
+    node.waitForBulkRoom = (...params: unknown[]) => new Promise(() => waits.push(params[0] as WaitOptions))
+    const gone = new AbortController()
+    const deadline = performance.now() + 60_000
+    const leaving = remote.waitForBulkRoom({ deadline, team: 'a', signal: gone.signal })
+    void remote.waitForBulkRoom({ deadline, team: 'b' })
+    const abortedTeams = async () => {
+      // The host answers this call after it has read the earlier ones.
+      await remote.realTime()
+      return waits.filter(({ signal }) => signal?.aborted).map(({ team }) => team)
+    }
+    expect(await abortedTeams()).toEqual([])
+    gone.abort()
+    await expect(leaving).rejects.toThrow('abort')
+    expect(await abortedTeams()).toEqual(['a'])
+    await close()
+    expect(waits.map(({ signal }) => signal?.aborted)).toEqual([true, true])
+  })
+
   it("a client's disconnect ends its wait for a revision", async () => {
     const { node, remote } = await setUp()
     const gone = new AbortController()
