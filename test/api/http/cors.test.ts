@@ -33,7 +33,14 @@ test("a preflight from an allowed origin needs no token, and allows the API's me
   expect(preflight.headers['access-control-allow-credentials']).toBeUndefined()
   expect(preflight.headers.vary).toBe('Origin')
   const allowed = preflight.headers['access-control-allow-headers'] ?? ''
-  for (const name of ['Authorization', 'If-Match', 'If-None-Match', 'Idempotency-Key', 'Trivet-Session']) {
+  for (const name of [
+    'Authorization',
+    'If-Match',
+    'If-None-Match',
+    'Idempotency-Key',
+    'Trivet-Session',
+    'Trivet-Order',
+  ]) {
     expect(allowed.split(', ')).toContain(name)
   }
   expect(node.executed).toEqual([])

@@ -1,5 +1,7 @@
 // Tests which requests wait for the bulk window before they are decoded (rule 16).
 
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { connect } from '../../../src/sdk/index.ts'
@@ -16,6 +18,13 @@ it.each([
   ['waits with an idempotency key', 48 * 1024, { 'idempotency-key': 'a' }, 429],
   ['does not wait below 48 KiB', 48 * 1024 - 1, { 'idempotency-key': 'a' }, 400],
   ['does not wait if it may be a read', 48 * 1024, { 'trivet-order': 'client' }, 400],
+  ['does not wait without any of these headers', 48 * 1024, {}, 400],
+  [
+    'does not wait in a session whose client names another order',
+    48 * 1024,
+    { 'trivet-session': 'a; seq=1; acked=0', 'trivet-order': 'node' },
+    400,
+  ],
   [
     'does not wait in a session, whose later writes would overtake it',
     48 * 1024,
@@ -41,4 +50,18 @@ it("the SDK's large writes wait before they are decoded", async () => {
   await using client = connect({ endpoints: [api.address.url], token: secrets.admin, timeout: '1s' })
   const pairs = Array.from({ length: 100 }, (_, n) => [`${n}`, 'x'.repeat(500)] as const)
   await expect(client.store('default').setMany(pairs)).rejects.toThrow('The window is full')
+})
+
+it('the SDK sends no Trivet-Order in a browser, because nodes up to 0.5.0 do not allow it in a preflight', async () => {
+  const { api } = await withFullWindow()
+  // The SDK detects a browser when it is loaded, so it needs a process of its own.
+  const page = `
+    Object.assign(globalThis, { isSecureContext: true, location: new URL('${api.address.url}') })
+    const { connect } = await import('${import.meta.resolve('../../../src/sdk/index.ts')}')
+    const client = connect({ endpoints: [location.origin], token: '${secrets.admin}' })
+    await client.store('default').setMany(Array.from({ length: 100 }, (_, n) => [String(n), 'x'.repeat(500)]))
+    console.log(await client.store('default').exists('99'))
+    await client.close()`
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', page])
+  expect(stdout).toContain('true')
 })
