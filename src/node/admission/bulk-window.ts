@@ -48,10 +48,10 @@ const windowMs = 500
 const maxWindowFraction = 1 / 3
 
 /**
- * The distance can grow, so a call that finds the window empty may raise the shortest duration, up to this factor.
- * Other calls must not, or a long flood would take its own queue for the distance.
+ * The shortest duration rises by this fraction for each key of a slower call, because the distance can grow. Only
+ * calls with time to spare count, or a long flood would take its own queue for the distance and miss its deadlines.
  */
-const maxShortestCallGrowth = 2
+const shortestCallAgingPerKey = 0.01 / 1000
 
 /** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
 const minWindowKeysWhileBehind = 1000
@@ -209,7 +209,6 @@ export class BulkWindow {
   ): Promise<CommandResults> {
     const { keyCount = 0 } = wait
     const startedAt = this.#fade()
-    const maxGrowth = this.#proposedKeys === 0 ? maxShortestCallGrowth : 1
     this.#proposedKeys += keyCount
     if (overtakes) this.#overtakingKeys += keyCount
     this.#countTeamKeys(wait, 1)
@@ -225,8 +224,11 @@ export class BulkWindow {
     const finish = (appliedKeys: number): void => {
       const now = this.#options.clock.monotonic()
       if (appliedKeys > 0) {
-        this.#minDeadline = now + durationMargin * (now - startedAt)
-        this.#shortestCallMs = Math.min(maxGrowth * this.#shortestCallMs, now - startedAt)
+        const durationMs = now - startedAt
+        const hadTimeToSpare = startedAt + durationMargin * durationMs < wait.deadline
+        if (hadTimeToSpare) this.#shortestCallMs *= 1 + shortestCallAgingPerKey * appliedKeys
+        this.#shortestCallMs = Math.min(this.#shortestCallMs, durationMs)
+        this.#minDeadline = now + durationMargin * durationMs
       }
       // The keys fade while they wait for the leader. Otherwise each of its long applies would widen the window.
       this.#options.leaderLag.whenCaughtUp(() =>

@@ -296,15 +296,21 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(14)
   })
 
-  it('does not take the last call of a burst for the distance to the other members', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1)
-    void load(1, { keyCount: 30_000 })
-    await apply(100)
-    await apply(300)
-    void load(40, { deadline: 400 + 300 })
-    expect(inLog).toHaveLength(15)
-  })
+  it.each([
+    [600, 15],
+    [601, 17],
+  ])(
+    'has, after a call of a burst that took 400 of its %i ms, room for %i thousand keys near a deadline',
+    async (deadline, calls) => {
+      const { inLog, apply, load } = setUp()
+      void load(1)
+      void load(1, { keyCount: 30_000, deadline })
+      await apply(100)
+      await apply(300)
+      void load(40, { deadline: 400 + 300 })
+      expect(inLog).toHaveLength(calls)
+    },
+  )
 
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
