@@ -48,7 +48,7 @@ export function sessionSaver(store: Store): (key: string, save: SessionSave) => 
     })
 }
 
-/** Settles and removes all `saves`, and never rejects. A save that is too large fails alone. */
+/** Settles and removes all `saves`, and never rejects. A write that is too large fails only its own save. */
 async function writeLastThatFits(store: Store, key: string, saves: WaitingSave[]): Promise<void> {
   for (let last = saves.at(-1); last !== undefined; last = saves.at(-1)) {
     try {

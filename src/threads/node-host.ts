@@ -3,7 +3,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import type { MessagePort } from 'node:worker_threads'
 import { maxUnreservedBytes } from '../budget/budget.ts'
-import { minBulkKeys } from '../node/admission/bulk-window.ts'
+import { mayBeBulk } from '../node/admission/admission-control.ts'
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageApi } from '../node/monitoring/usage-meter.ts'
 import type {
@@ -234,19 +234,18 @@ export class NodeHost {
         }: DeadlineParam &
           Omit<WaitOptions, 'deadline' | 'signal'> & { commands: (Uint8Array | ErrorMessage)[] },
         id: number,
-      ) =>
+      ) => {
         // Take the commands out of the request object (`splice`). The request lives until the call ends, and
         // its commands would keep the whole message in memory.
-        node
-          .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
-            deadline: deadlineOf(epochDeadline),
-            // Small writes get no signal, which would slow down every one of them.
-            signal: (options.keyCount ?? 0) < minBulkKeys ? undefined : this.#newAbortSignal(id),
-            ...options,
-          })
+        const ownCommands = copyCommandsOutOfMessage(commands.splice(0))
+        // Small writes get no signal, which would slow down every one of them.
+        const signal = mayBeBulk(ownCommands, options) ? this.#newAbortSignal(id) : undefined
+        return node
+          .executeEncoded(ownCommands, { deadline: deadlineOf(epochDeadline), signal, ...options })
           .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
             this.#sendValuesSeparately(id, resultsMessageOf(results)),
-          ),
+          )
+      },
       bulkRoom: ({ epochDeadline, team }: DeadlineParam & Pick<WaitOptions, 'team'>, id: number) =>
         node.waitForBulkRoom({ deadline: deadlineOf(epochDeadline), team, signal: this.#newAbortSignal(id) }),
       revision: async (

@@ -244,9 +244,13 @@ describe('a client that disconnects', () => {
     await eventually(() => expect(node.hub.size).toBe(0))
   })
 
-  it.each(['waitForBulkRoom', 'executeEncoded'] as const)(
-    "a client's disconnect ends the wait of its bulk write in %s",
-    async (method) => {
+  it.each([
+    ['an undecoded request', 'waitForBulkRoom', 0, 'v'],
+    ['many keys', 'executeEncoded', 50, 'v'],
+    ['a large value, which counts for a user with a quota', 'executeEncoded', 1, 'v'.repeat(6400)],
+  ] as const)(
+    "a client's disconnect ends the wait of its bulk write: %s",
+    async (_, method, keyCount, value) => {
       const { node, remote } = await setUp()
       const reached = Promise.withResolvers<WaitOptions>()
       node[method] = (...params: unknown[]) => {
@@ -254,11 +258,11 @@ describe('a client that disconnects', () => {
         return new Promise<never>(() => {})
       }
       const gone = new AbortController()
-      const wait = { deadline: performance.now() + 60_000, signal: gone.signal, keyCount: 50 }
+      const wait = { deadline: performance.now() + 60_000, signal: gone.signal, keyCount }
       const waiting =
         method === 'waitForBulkRoom'
           ? remote.waitForBulkRoom(wait)
-          : remote.executeMany([set('k', 'v')], wait)
+          : remote.executeMany([set('k', value)], wait)
       const { signal } = await reached.promise
       expect(signal?.aborted).toBe(false)
       gone.abort()

@@ -62,6 +62,18 @@ type AdmissionControlOptions = LeaderLagOptions & {
   readonly clock: Clock
 }
 
+/** Whether a call is large enough to wait for the bulk window, at least if its token has a quota. */
+export function mayBeBulk(commands: EncodedCommands, options: Pick<WaitOptions, 'keyCount'>): boolean {
+  return keyCountOfUser(commands, options) >= minBulkKeys
+}
+
+function keyCountOfUser(commands: EncodedCommands, { keyCount = 0 }: Pick<WaitOptions, 'keyCount'>): number {
+  let bytes = 0
+  for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
+  // The count is capped, because an applied call widens the window by its count.
+  return Math.max(keyCount, Math.min(Math.floor(bytes / userBytesPerKey), minWindowKeys))
+}
+
 export class AdmissionControl {
   readonly #options: AdmissionControlOptions
   readonly #queue: AdmissionQueue
@@ -123,11 +135,7 @@ export class AdmissionControl {
    * apply checks the quota, so the user could otherwise fill the log with writes that will be refused.
    */
   #withBytesOfUser(commands: EncodedCommands, options: WaitOptions): WaitOptions {
-    let bytes = 0
-    for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
-    // The count is capped, because an applied call widens the window by its count.
-    const keysForBytes = Math.min(Math.floor(bytes / userBytesPerKey), minWindowKeys)
-    const keyCount = Math.max(options.keyCount ?? 0, keysForBytes)
+    const keyCount = keyCountOfUser(commands, options)
     const first = keyCount < minBulkKeys ? undefined : commands.find((one) => one instanceof Uint8Array)
     // A write set must not wait, because its script holds locks on keys.
     if (first === undefined || !(isKeyCommand(first) || isMultiKeyWrite(first) || isEvaluateCommand(first)))
