@@ -215,6 +215,33 @@ it('passes commands between threads as bytes, and a small command does not keep 
   expect(small instanceof Uint8Array && small.buffer.byteLength).toBeLessThan(100_000)
 })
 
+it("passes a write's key count, team and order to the node's thread", async () => {
+  const { node, remote } = await setUp()
+  const executed = vi.spyOn(node, 'executeEncoded')
+  const options = { keyCount: 50, team: 'shop', isOrdered: true }
+  await remote.executeMany([set('k', 'v', { token })], { deadline: performance.now() + 60_000, ...options })
+  expect(executed.mock.lastCall).toMatchObject([expect.anything(), options])
+})
+
+it("creates an abort signal on the node's thread only for a bulk write, and drops it after the write", async () => {
+  const node = await FakeNode.start(bootstrapRecord)
+  onTestFinished(() => node.close())
+  const { node: remote, close } = await serveOverPort(node)
+  const signals: WaitOptions['signal'][] = []
+  node.executeEncoded = async (...params: unknown[]) => {
+    signals.push((params[1] as WaitOptions).signal)
+    return []
+  }
+  const wait = { deadline: performance.now() + 60_000, signal: new AbortController().signal }
+  const half = set('k', 'v'.repeat(3200))
+  await remote.executeMany([set('k', 'v')], { ...wait, keyCount: 49 })
+  await remote.executeMany([half], wait)
+  await remote.executeMany([half, half], wait)
+  // This aborts every signal that the host still has.
+  await close()
+  expect(signals.map((signal) => signal?.aborted)).toEqual([undefined, undefined, false])
+})
+
 it('a watch delivers every change after the revision in its response header, even a write made while the watch was opening', async () => {
   const { node, remote, port } = await setUp()
   const watch = remote.watch.bind(remote)
