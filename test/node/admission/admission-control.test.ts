@@ -312,6 +312,28 @@ describe('the window for bulk writes', () => {
     },
   )
 
+  it('takes the shortest duration also from a call that had no time to spare', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 30_000, deadline: 120 })
+    await apply(100)
+    void load(40, { deadline: 100 + 300 })
+    expect(inLog).toHaveLength(14)
+  })
+
+  it('follows a distance that grows while the window is never empty', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(2)
+    await apply(100)
+    // The second call stays in the window.
+    inLog.length = 0
+    for (let call = 0; call < 5; call++) {
+      void load(1, { keyCount: 30_000 })
+      await apply(400)
+    }
+    void load(40, { deadline: 2100 + 500 })
+    expect(inLog).toHaveLength(40)
+  })
+
   it('shrinks again when a call takes long', async () => {
     const { inLog, apply, load } = setUp()
     void load(1, { keyCount: 20_000 })
@@ -500,6 +522,25 @@ describe('a flood of bulk writes', () => {
     },
   )
 
+  it.each([
+    ['the bytes of all its commands', [64_000, 64_000], 2],
+    ['its keys, if those are more', [6400], 1000],
+    ['not both its keys and its bytes', [128_000], 1000],
+  ])("counts, of a quota user's call, %s", (_, sizes, keyCount) => {
+    const { proposed, execute } = setUp()
+    const commands = sizes.map((size) => set('k', 'v'.repeat(size), { token: 'eve' }))
+    for (let n = 0; n < 8; n++) void execute(commands, { keyCount })
+    expect(proposed).toHaveLength(5)
+  })
+
+  it("gets at most 5,000 keys of room from a quota user's large value", async () => {
+    const { inLog, execute, apply, load } = setUp()
+    void execute([set('k', 'v'.repeat(1_000_000), { token: 'eve' })])
+    await apply()
+    void load(40)
+    expect(inLog).toHaveLength(10)
+  })
+
   it('from many teams fills at most twice the window', async () => {
     const { proposed, inLog, load } = setUp()
     for (let team = 0; team < 20; team++) void load(1, { team: `${team}` })
@@ -510,6 +551,27 @@ describe('a flood of bulk writes', () => {
     expect(proposed).toHaveLength(10)
     void load(2, { team: 'late' })
     expect(proposed).toHaveLength(11)
+  })
+
+  it('from many teams gets back the room of an applied call that overtook, and both windows grow', async () => {
+    const { proposed, inLog, load } = setUp()
+    for (let team = 0; team < 20; team++) void load(1, { team: `${team}` })
+    inLog.pop()?.()
+    await nextTurn()
+    expect(proposed).toHaveLength(10 + 1)
+    for (let team = 20; team < 30; team++) void load(1, { team: `${team}` })
+    expect(proposed).toHaveLength(10 + 1 + 2)
+  })
+
+  it('with little time left loses no room to a team that overtakes with more time', async () => {
+    const { control, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply()
+    void load(21, { team: 'import', deadline: 750 })
+    void load(1, { team: 'shop' })
+    expect(control.waitingCount).toBe(1)
+    await apply(0, new TrivetError('no-leader', 'No leader'))
+    expect(control.waitingCount).toBe(0)
   })
 
   it('loses no room to a team that overtakes because its call has little time left', async () => {
