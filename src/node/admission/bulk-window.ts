@@ -43,13 +43,15 @@ const windowMs = 500
 
 /**
  * For a call near its deadline, this fraction of the time that it has left replaces `windowMs`. But the window
- * stays above the duration of the shortest call, because keys that are only travelling delay nobody.
+ * stays above the duration of the shortest call, as far as the deadline allows, because keys that are only
+ * travelling delay nobody.
  */
 const maxWindowFraction = 1 / 3
 
 /**
- * The shortest duration rises by this fraction for each key of a slower call, because the distance can grow. Only
- * calls with time to spare count, or a long flood would take its own queue for the distance and miss its deadlines.
+ * The shortest duration rises by this fraction for each key of a slower call, because the distance can grow. A call
+ * counts only if it was near its deadline and still had time to spare. Other calls would make a long flood take its
+ * own queue for the distance.
  */
 const shortestCallAgingPerKey = 0.01 / 1000
 
@@ -184,7 +186,8 @@ export class BulkWindow {
   #isFull(deadline: number): boolean {
     const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
     const leftMs = deadline - this.#options.clock.monotonic()
-    const allowedMs = Math.max(maxWindowFraction * leftMs, durationMargin * this.#shortestCallMs)
+    const travelMs = Math.min(durationMargin * this.#shortestCallMs, leftMs / durationMargin)
+    const allowedMs = Math.max(maxWindowFraction * leftMs, travelMs)
     const grownKeys = this.#recentKeys * Math.min(1, allowedMs / windowMs)
     return this.#proposedKeys - this.#overtakingKeys >= minKeys + grownKeys
   }
@@ -225,8 +228,9 @@ export class BulkWindow {
       const now = this.#options.clock.monotonic()
       if (appliedKeys > 0) {
         const durationMs = now - startedAt
-        const hadTimeToSpare = startedAt + durationMargin * durationMs < wait.deadline
-        if (hadTimeToSpare) this.#shortestCallMs *= 1 + shortestCallAgingPerKey * appliedKeys
+        const leftMs = wait.deadline - startedAt
+        if (maxWindowFraction * leftMs < windowMs && durationMargin * durationMs < leftMs)
+          this.#shortestCallMs *= 1 + shortestCallAgingPerKey * appliedKeys
         this.#shortestCallMs = Math.min(this.#shortestCallMs, durationMs)
         this.#minDeadline = now + durationMargin * durationMs
       }

@@ -183,11 +183,11 @@ describe('the window for bulk writes', () => {
     const { inLog, apply, load } = setUp()
     void load(1)
     await apply(100)
-    for (let call = 0; call < 5; call++) {
-      void load(1, { keyCount: 30_000 })
+    for (let now = 100; now < 2100; now += 400) {
+      void load(1, { keyCount: 30_000, deadline: now + 1000 })
       await apply(400)
     }
-    void load(40, { deadline: 2100 + 500 })
+    void load(40, { deadline: 2100 + 600 })
     expect(inLog).toHaveLength(40)
   })
 
@@ -197,16 +197,24 @@ describe('the window for bulk writes', () => {
     await apply(200)
     void load(1)
     await apply(0, new TrivetError('no-leader', ''))
-    void load(40, { deadline: 200 + 300 })
+    void load(40, { deadline: 200 + 600 })
     expect(inLog).toHaveLength(23)
+  })
+
+  it('takes at most two thirds of the time that is left, however long the shortest call was', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply(400)
+    void load(40, { deadline: 400 + 300 })
+    expect(inLog).toHaveLength(17)
   })
 
   it('does not take a few slow calls for the distance to the other members', async () => {
     const { inLog, apply, load } = setUp()
     void load(1)
     await apply(10)
-    for (let call = 0; call < 2; call++) {
-      void load(1, { keyCount: 30_000 })
+    for (const now of [10, 410]) {
+      void load(1, { keyCount: 30_000, deadline: now + 1000 })
       await apply(400)
     }
     void load(40, { deadline: 810 + 300 })
@@ -299,6 +307,8 @@ describe('the window for bulk writes', () => {
   it.each([
     [600, 15],
     [601, 17],
+    [1499, 17],
+    [1500, 15],
   ])(
     'has, after a call of a burst that took 400 of its %i ms, room for %i thousand keys near a deadline',
     async (deadline, calls) => {
@@ -326,12 +336,26 @@ describe('the window for bulk writes', () => {
     await apply(100)
     // The second call stays in the window.
     inLog.length = 0
-    for (let call = 0; call < 5; call++) {
-      void load(1, { keyCount: 30_000 })
+    for (let now = 100; now < 2100; now += 400) {
+      void load(1, { keyCount: 30_000, deadline: now + 1000 })
       await apply(400)
     }
-    void load(40, { deadline: 2100 + 500 })
+    void load(40, { deadline: 2100 + 600 })
     expect(inLog).toHaveLength(40)
+  })
+
+  it('does not take the queue of a flood with much time for the distance of calls with little', async () => {
+    const { inLog, apply, load } = setUp()
+    // The cluster applies a call in 10 ms.
+    let now = 0
+    void load(100)
+    for (; now < 10_000; now += 10) {
+      await apply(10)
+      void load(1)
+    }
+    for (; inLog.length > 0; now += 10) await apply(10)
+    void load(100, { deadline: now + 300 })
+    expect(inLog.length).toBeLessThanOrEqual(30)
   })
 
   it('shrinks again when a call takes long', async () => {
