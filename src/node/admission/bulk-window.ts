@@ -42,18 +42,10 @@ export const minWindowKeys = 5000
 const windowMs = 500
 
 /**
- * For a call near its deadline, this fraction of the time that it has left replaces `windowMs`. But the window
- * stays above the duration of the shortest call, as far as the deadline allows, because keys that are only
- * travelling delay nobody.
+ * A call enters the window only if the keys before it take at most this fraction of its time, at the recent rate.
+ * The smallest window is exempt, because a node that was idle knows no rate.
  */
-const maxWindowFraction = 1 / 3
-
-/**
- * The shortest duration rises by this fraction for each key of a slower call, because the distance can grow. A call
- * counts only if it was near its deadline and still had time to spare. Other calls would make a long flood take its
- * own queue for the distance.
- */
-const shortestCallAgingPerKey = 0.01 / 1000
+const maxTimeFraction = 0.75
 
 /** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
 const minWindowKeysWhileBehind = 1000
@@ -85,7 +77,6 @@ export class BulkWindow {
   /** The applied keys. The count fades over `windowMs`, but not while no keys are proposed. */
   #recentKeys = 0
   #fadedAt = 0
-  #shortestCallMs = windowMs
   /** When a call would end if it had started at the end of the last call, with a margin. */
   #minDeadline = 0
 
@@ -186,10 +177,9 @@ export class BulkWindow {
   #isFull(deadline: number): boolean {
     const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
     const leftMs = deadline - this.#options.clock.monotonic()
-    const travelMs = Math.min(durationMargin * this.#shortestCallMs, leftMs / durationMargin)
-    const allowedMs = Math.max(maxWindowFraction * leftMs, travelMs)
-    const grownKeys = this.#recentKeys * Math.min(1, allowedMs / windowMs)
-    return this.#proposedKeys - this.#overtakingKeys >= minKeys + grownKeys
+    const keysInTime = (this.#recentKeys / windowMs) * maxTimeFraction * leftMs
+    const size = Math.min(minKeys + this.#recentKeys, Math.max(minKeys, keysInTime))
+    return this.#proposedKeys - this.#overtakingKeys >= size
   }
 
   #mayOvertake(team: string | undefined): boolean {
@@ -226,14 +216,7 @@ export class BulkWindow {
     }
     const finish = (appliedKeys: number): void => {
       const now = this.#options.clock.monotonic()
-      if (appliedKeys > 0) {
-        const durationMs = now - startedAt
-        const leftMs = wait.deadline - startedAt
-        if (maxWindowFraction * leftMs < windowMs && durationMargin * durationMs < leftMs)
-          this.#shortestCallMs *= 1 + shortestCallAgingPerKey * appliedKeys
-        this.#shortestCallMs = Math.min(this.#shortestCallMs, durationMs)
-        this.#minDeadline = now + durationMargin * durationMs
-      }
+      if (appliedKeys > 0) this.#minDeadline = now + durationMargin * (now - startedAt)
       // The keys fade while they wait for the leader. Otherwise each of its long applies would widen the window.
       this.#options.leaderLag.whenCaughtUp(() =>
         release(appliedKeys * Math.exp((now - this.#options.clock.monotonic()) / windowMs)),

@@ -156,8 +156,9 @@ describe('the window for bulk writes', () => {
 
   it.each([
     [1500, 35],
-    [750, 20],
-    [150, 8],
+    [400, 18],
+    [200, 9],
+    [50, 5],
   ])(
     'has, for calls with %i ms left, room for %i thousand keys after it has grown',
     async (deadline, calls) => {
@@ -174,51 +175,9 @@ describe('the window for bulk writes', () => {
     void load(1, { keyCount: 30_000 })
     await apply()
     await apply(10_000)
-    void load(40, { deadline: 10_750 })
+    void load(40, { deadline: 10_400 })
     await apply()
-    expect(inLog).toHaveLength(21)
-  })
-
-  it('does not count the distance to the other members as a queue, also after it has changed', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1)
-    await apply(100)
-    for (let now = 100; now < 2100; now += 400) {
-      void load(1, { keyCount: 30_000, deadline: now + 1000 })
-      await apply(400)
-    }
-    void load(40, { deadline: 2100 + 600 })
-    expect(inLog).toHaveLength(40)
-  })
-
-  it('stays above the duration of the shortest call, with a margin, however fast a refusal is', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1, { keyCount: 30_000 })
-    await apply(200)
-    void load(1)
-    await apply(0, new TrivetError('no-leader', ''))
-    void load(40, { deadline: 200 + 600 })
-    expect(inLog).toHaveLength(23)
-  })
-
-  it('takes at most two thirds of the time that is left, however long the shortest call was', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1, { keyCount: 30_000 })
-    await apply(400)
-    void load(40, { deadline: 400 + 300 })
-    expect(inLog).toHaveLength(17)
-  })
-
-  it('does not take a few slow calls for the distance to the other members', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1)
-    await apply(10)
-    for (const now of [10, 410]) {
-      void load(1, { keyCount: 30_000, deadline: now + 1000 })
-      await apply(400)
-    }
-    void load(40, { deadline: 810 + 300 })
-    expect(inLog).toHaveLength(14)
+    expect(inLog).toHaveLength(19)
   })
 
   it('refuses no call because of a slow call that ended before the node was idle', async () => {
@@ -278,7 +237,7 @@ describe('the window for bulk writes', () => {
     expect(control.waitingCount).toBe(2)
   })
 
-  it('does not take the queue of a long flood for the distance to the other members', async () => {
+  it('does not grow beyond the time of its calls during a long flood', async () => {
     const { inLog, apply, load } = setUp()
     void load(1)
     await apply(50)
@@ -292,59 +251,21 @@ describe('the window for bulk writes', () => {
     expect(mostInLog).toBeLessThanOrEqual(10)
   })
 
-  it('takes the shortest duration also from a call that found other calls in the window', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1)
-    const [endFirst] = inLog.splice(0)
-    void load(1, { keyCount: 30_000 })
-    await apply(100)
-    endFirst?.(new TrivetError('no-leader', ''))
-    await apply()
-    void load(40, { deadline: 100 + 300 })
-    expect(inLog).toHaveLength(14)
-  })
-
-  it.each([
-    [600, 15],
-    [601, 17],
-    [1499, 17],
-    [1500, 15],
-  ])(
-    'has, after a call of a burst that took 400 of its %i ms, room for %i thousand keys near a deadline',
-    async (deadline, calls) => {
-      const { inLog, apply, load } = setUp()
-      void load(1)
-      void load(1, { keyCount: 30_000, deadline })
-      await apply(100)
-      await apply(300)
-      void load(40, { deadline: 400 + 300 })
-      expect(inLog).toHaveLength(calls)
-    },
-  )
-
-  it('takes the shortest duration also from a call that had no time to spare', async () => {
-    const { inLog, apply, load } = setUp()
-    void load(1, { keyCount: 30_000, deadline: 120 })
-    await apply(100)
-    void load(40, { deadline: 100 + 300 })
-    expect(inLog).toHaveLength(14)
-  })
-
-  it('follows a distance that grows while the window is never empty', async () => {
+  it('slows no calls near their deadline after the distance has grown during a flood', async () => {
     const { inLog, apply, load } = setUp()
     void load(2)
     await apply(100)
     // The second call stays in the window.
     inLog.length = 0
     for (let now = 100; now < 2100; now += 400) {
-      void load(1, { keyCount: 30_000, deadline: now + 1000 })
+      void load(1, { keyCount: 30_000 })
       await apply(400)
     }
     void load(40, { deadline: 2100 + 600 })
     expect(inLog).toHaveLength(40)
   })
 
-  it('does not take the queue of a flood with much time for the distance of calls with little', async () => {
+  it('is narrow for calls with little time after a flood of calls with much', async () => {
     const { inLog, apply, load } = setUp()
     // The cluster applies a call in 10 ms.
     let now = 0
@@ -411,7 +332,7 @@ describe('the window for bulk writes', () => {
 
   it.each([
     [1500, 0],
-    [750, 1],
+    [400, 1],
   ])('makes, of one request with %i ms left, %i wait before it is decoded', async (deadline, waiting) => {
     const { control, apply, load } = setUp()
     void load(1, { keyCount: 30_000 })
@@ -591,7 +512,7 @@ describe('a flood of bulk writes', () => {
     const { control, apply, load } = setUp()
     void load(1, { keyCount: 30_000 })
     await apply()
-    void load(21, { team: 'import', deadline: 750 })
+    void load(19, { team: 'import', deadline: 400 })
     void load(1, { team: 'shop' })
     expect(control.waitingCount).toBe(1)
     await apply(0, new TrivetError('no-leader', 'No leader'))
@@ -603,7 +524,7 @@ describe('a flood of bulk writes', () => {
     void load(1, { keyCount: 30_000 })
     await apply()
     void load(1, { keyCount: 20_000, team: 'import' })
-    void load(1, { keyCount: 10_000, team: 'shop', deadline: 750 })
+    void load(1, { keyCount: 10_000, team: 'shop', deadline: 400 })
     void load(40, { team: 'import' })
     expect(proposed.slice(3)).toHaveLength(15)
   })
