@@ -42,8 +42,8 @@ export const minWindowKeys = 5000
 const windowMs = 500
 
 /**
- * A call enters the window only if the keys before it take at most this fraction of its time, at the recent rate.
- * The smallest window is exempt, because a node that was idle knows no rate.
+ * A call enters the first window only if the keys before it take at most this fraction of its time, at the
+ * recent rate. The smallest window is exempt, because a node that was idle knows no rate.
  */
 const maxTimeFraction = 0.75
 
@@ -178,7 +178,7 @@ export class BulkWindow {
     const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
     const leftMs = deadline - this.#options.clock.monotonic()
     const keysInTime = (this.#recentKeys / windowMs) * maxTimeFraction * leftMs
-    const size = Math.min(minKeys + this.#recentKeys, Math.max(minKeys, keysInTime))
+    const size = Math.min(minKeys + this.#recentKeys, Math.max(minKeys, keysInTime - this.#overtakingKeys))
     return this.#proposedKeys - this.#overtakingKeys >= size
   }
 

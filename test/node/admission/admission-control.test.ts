@@ -180,6 +180,23 @@ describe('the window for bulk writes', () => {
     expect(inLog).toHaveLength(19)
   })
 
+  it('narrows for a call while it waits', async () => {
+    const { inLog, apply, load } = setUp()
+    void load(1, { keyCount: 30_000 })
+    await apply()
+    void load(40, { deadline: 500 })
+    expect(inLog).toHaveLength(23)
+    for (const ms of [100, ...Array(10).fill(0)]) await apply(ms, new TrivetError('no-leader', ''))
+    expect(inLog).toHaveLength(15)
+  })
+
+  it('refuses no call because of a slow call that failed', async () => {
+    const { proposed, apply, load } = setUp()
+    void load(6)
+    await apply(3000, new TrivetError('no-leader', ''))
+    expect(proposed).toHaveLength(6)
+  })
+
   it('refuses no call because of a slow call that ended before the node was idle', async () => {
     const { control, apply, load } = setUp()
     void load(1)
@@ -387,6 +404,15 @@ describe('bulk writes at a follower that applies faster than the leader', () => 
     expect(inLog).toHaveLength(calls)
   })
 
+  it('have less than 5,000 keys of room near their deadline', async () => {
+    const { progress, inLog, apply, load } = await afterLagOf(900)
+    void load(1, { keyCount: 30_000 })
+    progress.leader = { commitIndex: 30, lastApplied: 20 }
+    await apply()
+    void load(40, { deadline: 900 + 50 })
+    expect(inLog).toHaveLength(3)
+  })
+
   it('are answered at once, but fill the window until the leader has applied them', async () => {
     const { progress, inLog, apply, load } = await afterLagOf(900)
     const first = load(1)
@@ -500,7 +526,7 @@ describe('a flood of bulk writes', () => {
 
   it('from many teams gets back the room of an applied call that overtook, and both windows grow', async () => {
     const { proposed, inLog, load } = setUp()
-    for (let team = 0; team < 20; team++) void load(1, { team: `${team}` })
+    for (let team = 0; team < 20; team++) void load(1, { team: `${team}`, deadline: 60_000 })
     inLog.pop()?.()
     await nextTurn()
     expect(proposed).toHaveLength(10 + 1)
@@ -508,12 +534,13 @@ describe('a flood of bulk writes', () => {
     expect(proposed).toHaveLength(10 + 1 + 2)
   })
 
-  it('with little time left loses no room to a team that overtakes with more time', async () => {
+  it('with little time left also waits for the keys of a team that has overtaken it', async () => {
     const { control, apply, load } = setUp()
     void load(1, { keyCount: 30_000 })
     await apply()
     void load(19, { team: 'import', deadline: 400 })
     void load(1, { team: 'shop' })
+    await apply(0, new TrivetError('no-leader', 'No leader'))
     expect(control.waitingCount).toBe(1)
     await apply(0, new TrivetError('no-leader', 'No leader'))
     expect(control.waitingCount).toBe(0)
