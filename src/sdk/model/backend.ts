@@ -112,6 +112,7 @@ export interface Backend {
 export type RenewalOptions = CallOptions & {
   /**
    * If a node has not responded after this many milliseconds, the renewal is also sent on another connection.
+   * This option marks a write as a renewal, which may take effect twice and has no order.
    */
   readonly hedgeMs?: number | undefined
 }

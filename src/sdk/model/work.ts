@@ -12,8 +12,9 @@ export type Work = {
    * - `range`: deletes a range, which may have any number of keys.
    * - `values`: a transaction that reads or compares values, which may have any size.
    * - `large`: too many operations or bytes to gain from a batch with unrelated calls.
+   * - `renewal`: renews a lock, and must not wait for any other write of its client.
    */
-  readonly type: 'small' | 'range' | 'values' | 'large'
+  readonly type: 'small' | 'range' | 'values' | 'large' | 'renewal'
   /** The number of operations and conditions. */
   readonly operations: number
   /** The estimated size of the call in a request. */
@@ -27,6 +28,10 @@ export const maxBatchWork = { operations: 4000, bytes: 4 * 1024 * 1024 }
 
 export function workOfOperation(operation: Operation): Work {
   return workOf('small', 1, bytesOf(operation))
+}
+
+export function workOfRenewal(operation: Operation): Work {
+  return workOf('renewal', 1, bytesOf(operation))
 }
 
 export function workOfRangeDelete({ prefix, start, end }: KeyBounds): Work {

@@ -48,7 +48,7 @@ import type {
   WriteOptions,
 } from '../model/types.ts'
 import type { UndoBackend } from '../model/undo-types.ts'
-import { workOfOperation, workOfRangeDelete, workOfTransaction } from '../model/work.ts'
+import { workOfOperation, workOfRangeDelete, workOfRenewal, workOfTransaction } from '../model/work.ts'
 import { type WriteOrderOptions, writeOrderOption, writeTargetsOf } from '../model/write-order.ts'
 import { isProgrammingError } from '../support/failures.ts'
 import { isBrowser } from '../support/runtime.ts'
@@ -95,6 +95,7 @@ export class RestBackend implements Backend {
   ): Promise<SingleResult<O>> {
     if (!isWrite(operation)) return this.#read(operation, options)
     const { signal, hedgeMs } = options
+    const isRenewal = hedgeMs !== undefined
     const idempotencyKey = idempotencyKeyOf(options)
     const pendingWrite = this.#requester
       .send({
@@ -104,8 +105,8 @@ export class RestBackend implements Backend {
         signal,
         hedgeMs,
         idempotencyKey,
-        writeTargets: [operation],
-        work: workOfOperation(operation),
+        writeTargets: isRenewal ? undefined : [operation],
+        work: isRenewal ? workOfRenewal(operation) : workOfOperation(operation),
         writeOrder: options[writeOrderOption],
       })
       .then((response) => parseResponse(response, true, (result) => readSingleResult(operation, result)))

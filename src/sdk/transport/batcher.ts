@@ -24,6 +24,9 @@ const olderNodeMemoryMs = 10_000
 /** The most bytes of unrelated operations in one request. */
 const maxBatchBytes = 1024 * 1024
 
+/** A node makes a batch of 50 or more writes wait behind the imports of its team. */
+const maxRenewalsPerBatch = 40
+
 /**
  * While one batch request is in flight, a second one is sent only if this many operations are waiting, or a
  * full batch of bytes. Fewer operations are not worth the overhead of a request.
@@ -281,6 +284,7 @@ function newQueue({ endpoint, credential, call: { request, writeId } }: BatchedA
 function maySendRequest(queue: BatchQueue): boolean {
   return (
     queue.inFlightRequestCount === 0 ||
+    (queue.workType === 'renewal' && queue.waitingOperations.length >= maxRenewalsPerBatch) ||
     (queue.inFlightRequestCount < maxRequestsInFlight && isWorthSecondRequest(queue))
   )
 }
@@ -288,15 +292,12 @@ function maySendRequest(queue: BatchQueue): boolean {
 /** Removes the operations for one request from the front of the queue. */
 function takeBatch(queue: BatchQueue, mustSendNow: boolean): readonly BatchedAttempt[] {
   const plannedBatchSize = mustSendNow ? operationLimits.operations : plannedBatchSizeOf(queue)
+  const maxOperations = queue.workType === 'renewal' ? maxRenewalsPerBatch : maxBatchWork.operations
   let [callCount, operations, bytes] = [0, 0, 0]
   for (const { call } of queue.waitingOperations) {
     const { work } = call.request
     operations += work.operations
-    if (
-      callCount >= plannedBatchSize ||
-      operations > maxBatchWork.operations ||
-      bytes + work.bytes > maxBatchBytes
-    )
+    if (callCount >= plannedBatchSize || operations > maxOperations || bytes + work.bytes > maxBatchBytes)
       break
     callCount += 1
     bytes += work.bytes

@@ -154,8 +154,10 @@ export class Call {
     return this.#writeId
   }
 
+  /** A renewal needs no id, because repeating it does no harm. So it never waits for a sequence number. */
   get lacksWriteId(): boolean {
-    return this.request.effect === 'once' && this.#writeId === undefined
+    const { effect, work } = this.request
+    return effect === 'once' && this.#writeId === undefined && work?.type !== 'renewal'
   }
 
   get overdueAttemptCount(): number {
@@ -232,10 +234,11 @@ export class Call {
   }
 
   /** Waits for an id. Rejects as `WriteIdSource.take` does. */
-  async takeWriteId(): Promise<void> {
+  async takeWriteId(dropIfLate: (now: number) => boolean): Promise<void> {
     this.#writeId = await this.#credential.writeIdSource.take({
       deadline: this.deadline,
       signal: this.request.signal,
+      dropIfLate,
     })
     if (this.hasEnded) this.#writeId.markWriteEnded()
   }

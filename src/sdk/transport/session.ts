@@ -3,6 +3,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
+import { writeOrderTimeoutError } from '../model/write-order.ts'
 import { oncePerTick } from '../support/runtime.ts'
 import { abortable } from '../support/sleep.ts'
 
@@ -64,11 +65,16 @@ export interface WriteIdSource {
    * if other writes are waiting for one.
    */
   tryTakeForBatch?(now: number): WriteId | undefined
-  take(waitLimits: WaitLimits): Promise<WriteId>
+  take(waitLimits: WriteIdWait): Promise<WriteId>
 }
 
 /** The limits of a wait. `deadline` is a value of `performance.now()`. */
 export type WaitLimits = { readonly deadline: number; readonly signal?: AbortSignal | undefined }
+
+type WriteIdWait = WaitLimits & {
+  /** Called in the turn of a write that has waited behind other writes. If it returns true, the wait fails. */
+  readonly dropIfLate?: (now: number) => boolean
+}
 
 /**
  * Gives each write a random idempotency key, instead of a number in a session. This suits clients with few
@@ -108,6 +114,7 @@ export class WriteSession implements WriteIdSource {
   readonly #onExpired = (session: ServerSession): void => {
     this.#spareSessions.delete(session)
     if (this.#currentSession === session) this.#currentSession = undefined
+    session.wakeAllWrites('retry')
   }
 
   /** `open` asks the server for a new session. It is first called when the first write needs an id. */
@@ -135,7 +142,7 @@ export class WriteSession implements WriteIdSource {
    * Waits for an id for one write. Rejects with the error from opening a session, with the signal's reason,
    * or with `deadline-exceeded`. The write was then not sent.
    */
-  async take(waitLimits: WaitLimits): Promise<WriteId> {
+  async take(waitLimits: WriteIdWait): Promise<WriteId> {
     let lastOpenError: TrivetError | undefined
     for (;;) {
       const now = performance.now()
@@ -143,6 +150,8 @@ export class WriteSession implements WriteIdSource {
       const seq = session.takeSequenceNumber(now)
       if (seq !== undefined) return this.#createWriteId(session, seq)
       const wakeReason = await session.waitForSequenceNumber(waitLimits)
+      if (typeof wakeReason === 'number') return this.#createWriteId(session, wakeReason)
+      if (wakeReason === 'dropped') throw writeOrderTimeoutError()
       if (wakeReason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
       if (wakeReason === 'retry') continue
       // Opening the session has failed. After a temporary error this write tries again, because another write
@@ -257,10 +266,10 @@ class SessionWriteId implements WriteId, SessionSequenceNumber {
 }
 
 /**
- * Why a write stopped waiting for a sequence number: a number may be free, the deadline has passed, or the
- * session could not be opened.
+ * Why a write stopped waiting for a sequence number: it has this number, another session may have one, the
+ * deadline is near or has passed, or the session could not be opened.
  */
-type WakeReason = 'retry' | 'timeout' | { readonly error: unknown }
+type WakeReason = number | 'retry' | 'dropped' | 'timeout' | { readonly error: unknown }
 
 /**
  * The client's record of one session on the server. The record is created when the client requests the
@@ -282,7 +291,8 @@ class ServerSession {
    */
   readonly #openWriteFlags = new Uint8Array(maxOpenWrites)
   /** The writes that wait until the session is open, or has a free number. */
-  readonly #waitingWrites = new Set<(wakeReason: WakeReason) => void>()
+  readonly #waitingWrites = new Map<(wakeReason: WakeReason) => void, WriteIdWait['dropIfLate']>()
+  #isHandOutScheduled = false
 
   hasBeenIdleTooLong(now: number): boolean {
     return this.#id !== undefined && this.#ackedSeq === this.#lastSeq && now - this.#lastUsedAt > maxIdleMs
@@ -329,23 +339,26 @@ class ServerSession {
     this.#openWriteFlags[seq % maxOpenWrites] = 0
     while (this.#ackedSeq < this.#lastSeq && this.#openWriteFlags[(this.#ackedSeq + 1) % maxOpenWrites] === 0)
       this.#ackedSeq += 1
-    if (this.#waitingWrites.size > 0) this.#wakeWaitingWrites()
+    if (this.#waitingWrites.size === 0 || this.#isHandOutScheduled) return
+    // The writes of a batch end together, so one microtask hands out all their numbers.
+    this.#isHandOutScheduled = true
+    void Promise.resolve().then(() => {
+      this.#isHandOutScheduled = false
+      this.#handOutNumbers({ dropsLateWrites: true })
+    })
   }
 
   markOpened(id: string): void {
     this.#id = id
-    this.#wakeWaitingWrites()
+    this.#handOutNumbers({ dropsLateWrites: false })
   }
 
   wakeAllWrites(reason: WakeReason): void {
-    for (const wakeWrite of [...this.#waitingWrites]) wakeWrite(reason)
+    for (const wakeWrite of [...this.#waitingWrites.keys()]) wakeWrite(reason)
   }
 
-  /**
-   * Waits until a number may be free, the deadline has passed, or the session has failed to open. Rejects
-   * with the signal's reason.
-   */
-  waitForSequenceNumber({ deadline, signal }: WaitLimits): Promise<WakeReason> {
+  /** Waits behind the writes that already wait. Rejects with the signal's reason. */
+  waitForSequenceNumber({ deadline, signal, dropIfLate }: WriteIdWait): Promise<WakeReason> {
     signal?.throwIfAborted()
     return new Promise((resolve, reject) => {
       const settle = (settlePromise: () => void): void => {
@@ -358,18 +371,19 @@ class ServerSession {
       const onAbort = (): void => settle(() => reject(signal?.reason))
       const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
       signal?.addEventListener('abort', onAbort, { once: true })
-      this.#waitingWrites.add(wakeWrite)
+      this.#waitingWrites.set(wakeWrite, dropIfLate)
     })
   }
 
-  #wakeWaitingWrites(): void {
-    let freeSequenceNumbers = this.#id === undefined ? 0 : this.#freeSequenceNumbers
-    // One woken write is enough to move all of them to another session.
-    if (this.isHeldUp) freeSequenceNumbers = 1
-    for (const wakeWrite of this.#waitingWrites) {
-      if (freeSequenceNumbers <= 0) return
-      freeSequenceNumbers -= 1
-      wakeWrite('retry')
+  #handOutNumbers({ dropsLateWrites }: { readonly dropsLateWrites: boolean }): void {
+    const now = performance.now()
+    for (const [wakeWrite, dropIfLate] of this.#waitingWrites) {
+      if (this.#freeSequenceNumbers <= 0) {
+        // One woken write is enough to move all of them to another session.
+        if (this.isHeldUp) wakeWrite('retry')
+        return
+      }
+      wakeWrite(dropsLateWrites && dropIfLate?.(now) ? 'dropped' : (this.takeSequenceNumber(now) ?? 'retry'))
     }
   }
 

@@ -45,13 +45,13 @@ function burst(store: Store, calls: number, signal?: AbortSignal): Promise<strin
       keysOf(call).map((key) => [key, '']),
       { signal },
     )
-  return Promise.all(
-    Array.from({ length: calls }, (_, call) =>
-      load(call).then(
-        () => 'done',
-        (error: TrivetError) => error.outcome,
-      ),
-    ),
+  return Promise.all(Array.from({ length: calls }, (_, call) => endOf(load(call))))
+}
+
+function endOf(call: Promise<unknown>): Promise<string> {
+  return call.then(
+    () => 'done',
+    (error: TrivetError) => error.outcome,
   )
 }
 
@@ -71,6 +71,40 @@ it.each([4, 12])(
       expect(ends.join(' ')).toMatch(/^(done )+(none ?)+$/)
     }),
 )
+
+it('under a lasting overload the client uses the capacity, and the excess has no effect', () =>
+  withServer({ keysPerMs: 4, roundTripMs: 1 }, async (store) => {
+    const calls = Array.from({ length: 320 }, (_, call) =>
+      endOf(delay(call * 62.5).then(() => store.deleteMany(keysOf(call)))),
+    )
+    const ends = (await Promise.all(calls)).slice(160)
+    expect(ends.filter((end) => end === 'done').length).toBeGreaterThan(70)
+    expect(ends).not.toContain('unknown')
+  }))
+
+it('a burst that fits its timeout succeeds directly after a burst that did not', () =>
+  withServer({ keysPerMs: 4, roundTripMs: 1 }, async (store) => {
+    expect(await burst(store, 80)).toContain('none')
+    expect(new Set(await burst(store, 32))).toEqual(new Set(['done']))
+  }))
+
+it('a flood of small writes sends none too late, and costs its client no lock', () =>
+  simulate({ nodes: 1 }, async ({ endpoints, token }) => {
+    // Stands for a node that makes bulk writes wait.
+    const slowInBulk = async (url: string, init: RequestInit): Promise<Response> => {
+      const body = Buffer.from((init.body ?? '') as Uint8Array).toString()
+      if (body.includes('flood') || body.split('touch').length > 50) await delay(2300)
+      return fetch(url, init)
+    }
+    const store = connect({ endpoints, token, fetch: slowInBulk, timeout: '5s' }).store('default')
+    const locks = await Promise.all(Array.from({ length: 60 }, (_, n) => store.lock(`${n}`, { ttl: '3s' })))
+    const flood = (name: string, length: number) =>
+      Promise.all(Array.from({ length }, (_, n) => endOf(store.set(`flood/${name}/${n}`, ''))))
+    const [first, second] = await Promise.all([flood('a', 2100), delay(1000).then(() => flood('b', 50))])
+    expect(first.join(' ')).toMatch(/^(done ){2048}(none ?)+$/)
+    expect(new Set(second)).toEqual(new Set(['none']))
+    expect(locks.filter(({ signal }) => signal.aborted)).toEqual([])
+  }))
 
 it('a distant client sends more at once when it has seen that the cluster keeps up', () =>
   withServer({ keysPerMs: 10_000, roundTripMs: 300 }, async (store) => {
