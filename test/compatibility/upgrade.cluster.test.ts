@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert, beforeAll, expect, it } from 'vitest'
 import { type Client, check, connect, op, type Store, TrivetError } from '../../src/sdk/index.ts'
+import { commandVersion as newestCommandVersion } from '../../src/store/model/features.ts'
 import { type Digest, digestOf } from '../../src/store/rows/rows.ts'
 import { decodeValue, encodeValue, maxValueBytes, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -60,6 +61,12 @@ const withHistory = [
     repaired: 'n3',
     stopsDuringRanges: true,
     commandVersion: 10,
+  },
+  {
+    commit: 'f1b04c2387e3cf7674a5068aab6f6cb0cfae7698',
+    repaired: 'n1',
+    stopsDuringRanges: true,
+    commandVersion: 11,
   },
 ]
 
@@ -540,7 +547,12 @@ it.each(withHistory)(
       await rotate()
       await usage.moving()
       const holders = cluster.ids.map((id) => ({ id, reason: 'setting' }))
-      expect((await admin.cluster()).upgrade).toMatchObject({ commandVersion, wayBack: 'open', holders })
+      // If the release has today's command version, there is no switch that a member could hold.
+      const held =
+        commandVersion < newestCommandVersion
+          ? { wayBack: 'open', holders }
+          : { withSetting: cluster.ids, holders: [] }
+      expect((await admin.cluster()).upgrade).toMatchObject({ commandVersion, ...held })
       await rollout.restartAll({ main, threads: defaultThreads })
       await large.check(cluster)
     }
