@@ -18,7 +18,7 @@ import { warningsAboutLoginRules } from '../../service/login/warnings.ts'
 import { createService } from '../../service/service.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
-import { becomeUserOfData } from './data-owner.ts'
+import { warnIfRootTakesOver } from './data-owner.ts'
 import { adaptHeapToLoad, exposeGarbageCollector, stepwiseCollector } from './heap.ts'
 import { launchRecordOf, writeLaunchRecord } from './launch-record.ts'
 import { chooseLogLevel, type LogOutput } from './log.ts'
@@ -83,7 +83,7 @@ export async function start(options: StartOptions): Promise<number> {
   const threads = options.threads ?? config.threads ?? defaultThreadCount()
   if (threads > 1 && process.platform === 'darwin')
     throw new Error('On macOS the setting threads must be 0 or 1, because threads cannot share a port there.')
-  becomeUserOfData(data)
+  warnIfRootTakesOver(data)
   await checkStartPreconditions(config, ownNode, { data, configPath: options.config, redis })
   return runService({
     id: ownNode.id,
