@@ -1,6 +1,7 @@
 // The simulated machine of one node. Its disk, its LevelDB databases and its clock outlive the processes that
 // run on it.
 
+import { join, sep } from 'node:path'
 import { pino } from 'pino'
 import type { NodeSettings } from '../../node/config/settings.ts'
 import type { NodeDependencies } from '../../node/dependencies.ts'
@@ -89,8 +90,8 @@ export type DirectoryCopy = { readonly disk: DiskImage; readonly states: Readonl
 type DiskCallFilter = (call: DiskCall, path: string) => boolean
 
 /** The data directory of a node, on the machine's disk. */
-const dataDirectory = '/data'
-const repairsFile = `${dataDirectory}/repairs.json`
+const dataDirectory = `${sep}data`
+const repairsFile = join(dataDirectory, 'repairs.json')
 
 /**
  * The latency of a healthy disk, in milliseconds. It is drawn uniformly from these ranges, and 2% of the
@@ -250,7 +251,7 @@ export class Machine {
     this.#disk = this.#newDisk()
     this.#stateByDirectory = new Map()
     await this.#disk.makeDirectory(dataDirectory)
-    await this.#disk.syncDirectory('/')
+    await this.#disk.syncDirectory(sep)
     this.#isChangingDisk = false
   }
 
@@ -291,7 +292,7 @@ export class Machine {
     if (name === undefined) return true
     // Cache the path for speed. The simulator's checks call this getter after every event, and a newly built
     // string would have to be hashed for each lookup.
-    if (name !== this.#stateDirectory.name) this.#stateDirectory = { name, path: `${dataDirectory}/${name}` }
+    if (name !== this.#stateDirectory.name) this.#stateDirectory = { name, path: join(dataDirectory, name) }
     return this.#disk.hasDirectory(this.#stateDirectory.path)
   }
 
@@ -302,7 +303,7 @@ export class Machine {
   get liveState(): LiveState | undefined {
     const name = this.#node?.internals?.wal.base.directory
     if (name === undefined || !this.hasState) return undefined
-    const path = `${dataDirectory}/${name}`
+    const path = join(dataDirectory, name)
     const directoryIdentity = this.#disk.directoryAt(path)
     const state = this.#stateByDirectory.get(directoryIdentity)
     const level = this.#levelByDirectory.get(directoryIdentity)
@@ -509,7 +510,7 @@ export class Machine {
     const { min, max } = syncingCalls.has(call) ? syncLatencyMs : otherCallLatencyMs
     const baseMs = min + this.#random.next() * (max - min)
     const extraDelayMs = syncingCalls.has(call)
-      ? this.syncDelayMs[path.includes('/state-') ? 'state' : 'log']
+      ? this.syncDelayMs[path.includes(`${sep}state-`) ? 'state' : 'log']
       : 0
     const ms = extraDelayMs + baseMs * this.diskLatencyFactor * (this.#random.happens(0.02) ? 10 : 1)
     if (call === 'remove' && isValueFile(path)) this.#options.countEvent('value files removed')

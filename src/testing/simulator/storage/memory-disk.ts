@@ -5,7 +5,7 @@
 // power loss. A write changes the cache, and a sync makes the change durable. File names work the same way: a
 // change becomes durable when its directory is synced.
 
-import { dirname } from 'node:path'
+import { dirname, sep } from 'node:path'
 import type { Disk, DiskFile, FileAccess } from '../../../store/disk/disk.ts'
 import { Random } from '../random.ts'
 import { isAllZeros, MemoryFile } from './memory-file.ts'
@@ -96,7 +96,7 @@ export class MemoryDisk implements Disk {
    * a torn write: it writes only a random prefix of the call's bytes.
    */
   readonly #tornWriteCallbacks = new Set<() => void>()
-  #inodeByPath = new Map<string, Inode>([['/', { type: 'directory' }]])
+  #inodeByPath = new Map<string, Inode>([[sep, { type: 'directory' }]])
   #durableInodeByPath = new Map(this.#inodeByPath)
   #unsyncedEntryChanges: DirectoryEntryChange[] = []
   #scheduledFailures: ScheduledFailure[] = []
@@ -153,7 +153,7 @@ export class MemoryDisk implements Disk {
     }
     this.#unsyncedEntryChanges = []
     for (const path of [...this.#durableInodeByPath.keys()].sort()) {
-      if (path !== '/' && !this.#durableInodeByPath.has(dirname(path))) this.#durableInodeByPath.delete(path)
+      if (path !== sep && !this.#durableInodeByPath.has(dirname(path))) this.#durableInodeByPath.delete(path)
     }
     this.#inodeByPath = new Map(this.#durableInodeByPath)
     for (const file of this.#allFiles()) file.losePower(() => this.#random() < keepProbability)
@@ -229,7 +229,7 @@ export class MemoryDisk implements Disk {
   /** The sorted paths of all files in a directory and its subdirectories. */
   filesBelow(directory: string): readonly string[] {
     const matchingEntries = [...this.#inodeByPath].filter(
-      ([path, inode]) => inode.type === 'file' && path.startsWith(`${directory}/`),
+      ([path, inode]) => inode.type === 'file' && path.startsWith(`${directory}${sep}`),
     )
     return matchingEntries.map(([path]) => path).sort()
   }
@@ -272,11 +272,11 @@ export class MemoryDisk implements Disk {
   list(directory: string): Promise<readonly string[]> {
     return this.#call('list', directory, () => {
       this.#expectDirectory(directory, 'list')
-      const prefix = directory === '/' ? '/' : `${directory}/`
+      const prefix = directory === sep ? sep : `${directory}${sep}`
       const pathsBelow = [...this.#inodeByPath.keys()].filter(
-        (path) => path !== '/' && path.startsWith(prefix),
+        (path) => path !== sep && path.startsWith(prefix),
       )
-      return pathsBelow.map((path) => path.slice(prefix.length)).filter((name) => !name.includes('/'))
+      return pathsBelow.map((path) => path.slice(prefix.length)).filter((name) => !name.includes(sep))
     })
   }
 
@@ -559,7 +559,7 @@ export class MemoryDisk implements Disk {
   }
 
   #pathsBelow(directory: string): string[] {
-    return [...this.#inodeByPath.keys()].filter((path) => path.startsWith(`${directory}/`))
+    return [...this.#inodeByPath.keys()].filter((path) => path.startsWith(`${directory}${sep}`))
   }
 
   #fileAt(path: string): MemoryFile {
@@ -594,7 +594,7 @@ function applyEntryChange(inodeByPath: Map<string, Inode>, change: DirectoryEntr
  */
 function renamesAncestorOf([from, to]: DirectoryEntryChange, change: DirectoryEntryChange): boolean {
   if (from === undefined || from.inode !== undefined || to?.inode?.type !== 'directory') return false
-  return change.some(({ path }) => path.startsWith(`${from.path}/`))
+  return change.some(({ path }) => path.startsWith(`${from.path}${sep}`))
 }
 
 function diskError(failureCode: string, call: DiskCall, path: string): Error {

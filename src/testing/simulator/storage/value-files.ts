@@ -1,6 +1,6 @@
 // Runs the real value files and their garbage collector on top of a simulated LevelDB and a simulated disk.
 
-import { join } from 'node:path'
+import { join, sep } from 'node:path'
 import type { Clock } from '../../../runtime/clock.ts'
 import type { Disk } from '../../../store/disk/disk.ts'
 import { classifyLevelError } from '../../../store/engine/failure.ts'
@@ -85,5 +85,5 @@ function withCheckpointDirectories(
 
 /** Whether the path is a value file of a live state. The value files of checkpoints do not count. */
 export function isValueFile(path: string): boolean {
-  return path.endsWith('.values') && !path.includes('/frozen/')
+  return path.endsWith('.values') && !path.includes(`${sep}frozen${sep}`)
 }
