@@ -42,8 +42,23 @@ function descriptorLimit(): number {
   // `process.report` is only the fallback, because creating a report interrupts every thread.
   const limit = existsSync(path)
     ? /^Max open files +(\d+)/m.exec(readFileSync(path, 'latin1'))?.[1]
-    : (process.report.getReport() as ProcessReport).userLimits?.open_files?.soft
+    : processReport().userLimits?.open_files?.soft
   return Number(limit) || Number.POSITIVE_INFINITY
+}
+
+let cachedReport: ProcessReport | undefined
+
+function processReport(): ProcessReport {
+  const report: NodeJS.ProcessReport & { excludeNetwork?: boolean } = process.report
+  const { excludeNetwork = false } = report
+  // Otherwise the report blocks on a reverse DNS lookup for each open socket of the program.
+  report.excludeNetwork = true
+  try {
+    cachedReport ??= report.getReport() as ProcessReport
+    return cachedReport
+  } finally {
+    report.excludeNetwork = excludeNetwork
+  }
 }
 
 type ConnectionPools = {
