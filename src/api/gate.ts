@@ -232,7 +232,7 @@ export function keyOf({ key }: Permit): Uint8Array {
 }
 
 export function routeNotFoundError(): TrivetError {
-  return new TrivetError('not-found', 'There is no such route')
+  return new TrivetError('not-found', 'There is no such route: the page /docs lists all routes')
 }
 
 export function bearerTokenOf({ authorization = '' }: IncomingHttpHeaders): string {

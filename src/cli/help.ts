@@ -56,10 +56,10 @@ function suggestSynonyms(command: Command): void {
       const suggestedCommand = commandsBySynonym
         .get(typedName)
         ?.find((name) => command.commands.some((one) => one.name() === name))
-      outputError?.(
-        suggestedCommand === undefined ? text : `${errorText} (Did you mean ${suggestedCommand}?)`,
-        write,
-      )
+      if (suggestedCommand !== undefined)
+        outputError?.(`${errorText} (Did you mean ${suggestedCommand}?)`, write)
+      else if (errorText === text.trim()) outputError?.(`${errorText} (--help lists the commands)`, write)
+      else outputError?.(text, write)
     },
   })
 }

@@ -66,7 +66,10 @@ export function newProgram(
             .replace(/^error: /, '')
             // Remove the list of arguments from the error "too many arguments". If the user forgot the quotes
             // around a secret value, that list would contain parts of the secret.
-            .replace(/^(too many arguments.*? but got \d+):.*/s, '$1.')
+            .replace(
+              /^(too many arguments.*? but got \d+):.*/s,
+              '$1. See --help for its arguments and flags.',
+            )
             .replace(/\s*\n\s*/g, ' '),
         ),
     })

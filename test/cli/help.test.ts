@@ -127,6 +127,7 @@ describe('the help of every command', () => {
 
   it.each([
     ['put k v', "unknown command 'put' (Did you mean set?)"],
+    ['help', "unknown command 'help' (--help lists the commands)"],
     ['ls', "unknown command 'ls' (Did you mean keys?)"],
     ['token rm x', "unknown command 'rm' (Did you mean revoke?)"],
   ])(

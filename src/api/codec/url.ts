@@ -135,7 +135,9 @@ export function decodeKey(encodedText: string): Uint8Array {
     throw invalidKeyError('The key in the path must be percent-encoded, two hexadecimal digits after each %')
   }
   if (key.length === 0)
-    throw invalidKeyError('The key in a path must not be empty: use POST /v1/batch for the empty key')
+    throw invalidKeyError(
+      'The key in a path must not be empty: leave out the final slash to list the keys, or use POST /v1/batch for the empty key',
+    )
   if (key.includes(dotByte) && hasDotSegment(key)) {
     throw invalidKeyError(
       'The key in a path must have no segment . or .., because clients and proxies rewrite those: use POST /v1/batch',

@@ -64,8 +64,11 @@ export function guardDocsPage(app: FastifyInstance, gate: Gate): void {
     // The Content Security Policy is set by this hook, because the Swagger UI plugin's own option for it has
     // no effect here. That option adds an `onSend` hook, but the earlier `onSend` hook of `addResponseHooks`
     // has already sent the response by then.
-    routeOptions.preHandler = async (_request, reply) =>
-      void reply.header('content-security-policy', docsPagePolicy)
+    routeOptions.preHandler = async (request, reply) => {
+      reply.header('content-security-policy', docsPagePolicy)
+      // The plugin chooses the page's relative links by the URL's final slash, which a query would hide.
+      request.raw.url = request.url.replace(/\?.*/s, '')
+    }
     routeOptions.errorHandler = handleDocsPageError
   })
 }
@@ -93,6 +96,10 @@ function handleDocsPageError(
 export function addDocsPage(app: FastifyInstance): void {
   app.register(swaggerUi, {
     routePrefix: docsPagePath,
+    // The page's files and calls have relative URLs, because a proxy may serve the node under a sub-path.
+    indexPrefix: '.',
+    transformSpecification: (document) => ({ ...document, servers: [{ url: '..' }] }),
+    transformSpecificationClone: false,
     logo: { type: 'image/svg+xml', content: logoWithName, href: docsPagePath },
     theme: {
       title: 'Trivet API',

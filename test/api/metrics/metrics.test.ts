@@ -201,6 +201,22 @@ test('the API documentation page loads nothing from other origins, and its Conte
   expect(initializer.text).toContain('"validatorUrl":null')
 })
 
+test('the API documentation page finds its files and the API under the sub-path of a proxy', async () => {
+  const { as } = await startApiFixture()
+  for (const path of ['/docs', '/docs/', '/docs/?a=b', '/docs?a=/']) {
+    const [, script = ''] = /src="([^"]+)"/.exec((await as('GET', path)).text) ?? []
+    expect(new URL(script, `http://x/sub${path}`).pathname).toBe('/sub/docs/static/swagger-ui-bundle.js')
+  }
+  const [server] = JSON.parse((await as('GET', '/docs/json')).text).servers
+  expect(new URL(server.url, 'http://x/sub/docs/json').pathname).toBe('/sub/')
+})
+
+test('the error of a mistyped path names the documentation page, or the right path', async () => {
+  const { as } = await startApiFixture()
+  expect((await as('GET', '/v1/keys/greeting')).text).toContain('/docs')
+  expect((await as('GET', '/v1/stores/default/keys/')).text).toContain('final slash')
+})
+
 test('a static file under /docs supports Range requests, and a range beyond its end gets 416', async () => {
   const { as, logger } = await startApiFixture()
   const path = '/docs/static/index.css'

@@ -283,7 +283,7 @@ describe('a usage error', () => {
     ['get --foo k', /unknown option '--foo'/],
     ['nope', /unknown command 'nope'/],
     ['get', /missing required argument 'key'/],
-    ['get a b', /too many arguments.* but got 2\.$/m],
+    ['get a b', /too many arguments.* but got 2\. See --help for its arguments and flags\.$/m],
     ['set k', /give the value/],
     ['set k v --file f', /give the value/],
     ['set k v --if-revision 0', /positive integer/],
