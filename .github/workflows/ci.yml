@@ -49,3 +49,21 @@ jobs:
         env:
           STAGE: ${{ matrix.stage }}
           SHARD: ${{ matrix.shard }}
+
+  # What a developer does on a Mac: the quick tests, a local cluster under faults, and a chaos run.
+  macos:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: npm ci
+      - run: npm test
+      - run: npx vitest run test/system/integration/dev.cluster.test.ts test/delivery/docs/first-steps.cluster.test.ts
+      - run: npm run chaos -- --seconds 20
