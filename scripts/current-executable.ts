@@ -6,6 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
   copyFileSync,
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -45,8 +46,9 @@ function hashInputs(): string {
     .filter((entry) => entry.isFile())
     .map((entry) => relative(root, join(entry.parentPath, entry.name)))
   const hash = createHash('sha256')
-  // npm rewrites the lock file in `node_modules` whenever it installs something.
-  for (const path of [...sources.sort(), 'package.json', 'node_modules/.package-lock.json']) {
+  // npm rewrites the lock file in `node_modules` whenever it installs something. Other package managers have none.
+  const others = ['package.json', 'tsconfig.json', 'LICENSE', 'node_modules/.package-lock.json']
+  for (const path of [...sources.sort(), ...others.filter((other) => existsSync(join(root, other)))]) {
     const content = readFileSync(join(root, path))
     hash.update(`${path} ${content.length}\n`).update(content)
   }
@@ -81,3 +83,6 @@ function deleteOldBuilds(): void {
   for (const { path, usedAt } of builds.slice(kept.builds))
     if (Date.now() - usedAt > kept.ms) rmSync(path, { recursive: true, force: true })
 }
+
+// `npm run build` copies the bundle into `dist`, so the first `npm start` builds nothing.
+if (import.meta.main) cpSync(join(currentExecutable(), '../..'), join(root, 'dist'), { recursive: true })

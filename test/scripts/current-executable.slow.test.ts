@@ -1,6 +1,7 @@
 // `npm start` and the tests never run a stale bundle. The checkout here has one source file, and its build copies that file.
 
-import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -28,7 +29,7 @@ async function checkout() {
   const script = join(root, 'scripts/current-executable.ts')
   cpSync(join(import.meta.dirname, '../../scripts/current-executable.ts'), script)
   const current: () => string = createRequire(script)(script).currentExecutable
-  return { write, current }
+  return { root, script, write, current }
 }
 
 it('the executable is rebuilt after a source edit or an npm install, and the previous build stays on disk', async () => {
@@ -48,4 +49,12 @@ it('the executable is built again if a source file changes during the build, and
   expect(readFileSync(current(), 'utf8')).toBe('edited')
   write('src/cli/main.ts', 'broken')
   expect(current).toThrow('a syntax error')
+})
+
+it('the build of the package leaves its executable for the first start', async () => {
+  const { root, script, current } = await checkout()
+  execFileSync(process.execPath, [script])
+  expect(readFileSync(join(root, 'dist/cli/main.js'), 'utf8')).toBe('first')
+  const [hash] = readdirSync(join(root, '.cache/executable'))
+  expect(current()).toContain(`/${hash}/`)
 })
