@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process'
 import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { bundleExecutable } from '../../scripts/build-executable.ts'
 
@@ -20,25 +21,40 @@ export type Release = AsyncDisposable & { readonly main: string }
  * may share the packages of `others`, which must then stay checked out for as long as it is used.
  */
 export async function checkOutRelease(commit: string, others: readonly Release[] = []): Promise<Release> {
-  await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root }).catch((cause: unknown) => {
-    throw new Error(
-      `This clone does not have the released version ${commit}, which its upgrade is tested from: fetch the whole history with "git fetch --unshallow".`,
-      { cause },
-    )
-  })
   const directory = await mkdtemp(join(tmpdir(), 'trivet-release-'))
   const remove = () => rm(directory, { recursive: true, force: true })
   try {
-    const archive = join(directory, 'release.tar')
-    const files = ['src', 'package.json', 'package-lock.json']
-    await run('git', ['archive', '--output', archive, commit, ...files], { cwd: root })
-    await run('tar', ['-xf', archive, '-C', directory])
+    await extract(commit, ['src', 'package.json', 'package-lock.json'], directory)
     await installPackages(directory, [root, ...others.map(directoryOf)])
   } catch (error) {
     await remove()
     throw error
   }
   return { main: join(directory, 'src/cli/main.ts'), [Symbol.asyncDispose]: remove }
+}
+
+/** Loads the SDK of a release, with this checkout's packages, so that it needs no registry. */
+export async function importReleasedSdk(commit: string): Promise<typeof import('../../src/sdk/index.ts')> {
+  const directory = await mkdtemp(join(tmpdir(), 'trivet-release-'))
+  try {
+    await extract(commit, ['src', 'package.json'], directory)
+    await symlink(join(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
+    return await import(pathToFileURL(join(directory, 'src/sdk/index.ts')).href)
+  } finally {
+    await rm(directory, { recursive: true, force: true })
+  }
+}
+
+async function extract(commit: string, files: readonly string[], directory: string): Promise<void> {
+  await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root }).catch((cause: unknown) => {
+    throw new Error(
+      `This clone does not have the released version ${commit}, which its upgrade is tested from: fetch the whole history with "git fetch --unshallow".`,
+      { cause },
+    )
+  })
+  const archive = join(directory, 'release.tar')
+  await run('git', ['archive', '--output', archive, commit, ...files], { cwd: root })
+  await run('tar', ['-xf', archive, '-C', directory])
 }
 
 function directoryOf({ main }: Release): string {

@@ -43,7 +43,8 @@ async function withClient(test: (fixture: Fixture) => Promise<void>, options: Pa
       ...options,
     })
     const store = client.store('default')
-    await store.set('first', '')
+    // The value shows the client that its link is fast, so that its batches have their full size.
+    await store.set('first', large)
     requests.length = 0
     await test({ cluster, client, store, faults, requests })
   })
@@ -235,7 +236,7 @@ describe('every kind of write in one batch (rule 18)', () => {
     ['succeeds', slow(0), 1],
     ['loses its response', lost, 2],
     ['is refused', refused(503, 'no-leader'), 2],
-    ['is too large for a proxy', refused(413, 'request-too-large'), 3],
+    ['is too large for a proxy', refused(413, 'request-too-large'), 4],
     ['meets an older node', olderNode, 17],
   ])('overlapping writes apply once and in order if their batch %s', (_, fault, requestCount) =>
     withClient(async ({ store, faults, requests }) => {
@@ -342,6 +343,54 @@ describe('every kind of write in one batch (rule 18)', () => {
       })
       await allowed
     }))
+
+  it('increments wait only for increments with their own secret, and keep their order with all other writes', () =>
+    simulate({ nodes: 1 }, async (cluster) => {
+      const { secret } = await cluster.client().mintToken({ name: 'slow', stores: ['default'] })
+      let token = async () => cluster.token
+      const store = connect({
+        endpoints: cluster.endpoints,
+        token: () => token(),
+        fetch: (url, init) =>
+          slow(JSON.stringify(init.headers).includes(secret) ? 200 : 0)(() => fetch(url, init)),
+      }).store('default')
+      const as = (user: 'slow' | 'fast', secretDelayMs = 0) => {
+        token = () => delay(secretDelayMs, user === 'slow' ? secret : cluster.token)
+        return store
+      }
+      await store.set('first', '')
+      const settled = await Promise.allSettled([
+        as('fast', 70).set('n', '10'),
+        as('slow').increment('n'),
+        as('fast', 50).increment('n'),
+        as('fast', 9000).increment('n', 1, { signal: AbortSignal.timeout(100) }),
+        as('fast').increment('n'),
+        as('fast').delete('n'),
+        as('slow').increment('n'),
+        as('fast').increment('n', 1, { ifAbsent: true }),
+      ])
+      const ends = settled.map((end) => (end.status === 'fulfilled' ? end.value : 'failed'))
+      expect(ends).toMatchObject([{}, 13n, 11n, 'failed', 12n, { deleted: true }, 1n, 'failed'])
+    }))
+
+  it.each(['alone', 'in a transaction'])(
+    'the retry of a touch with an idempotency key does not act on a later set: %s',
+    (form) =>
+      withClient(async ({ client, store, faults }) => {
+        faults.push(lost)
+        const [ttl, idempotencyKey] = ['5m', 'once'] as const
+        const touched =
+          form === 'alone'
+            ? store.touch('k', { ttl, idempotencyKey })
+            : client
+                .transaction()
+                .onSuccess(op.touch(store, 'k', { ttl }))
+                .commit({ idempotencyKey })
+        await Promise.allSettled([touched, store.touch('k', { ttl }), store.set('k', 'stays')])
+        const entry = await store.getEntry('k')
+        expect([entry?.text(), entry?.expires]).toEqual(['stays', undefined])
+      }),
+  )
 
   it('a write does not join the retry of a write of another session', () =>
     withClient(async ({ store, faults }) => {

@@ -7,16 +7,26 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { queueTimeoutErrors } from '../support/failures.ts'
 import type { TimeoutHandler, Timeouts } from '../support/timeouts.ts'
-import { isWrite, type KeyBounds } from './operations.ts'
+import { isWrite, type KeyBounds, type Operation } from './operations.ts'
 import { RangeMap, sortableKey, sortableRange } from './range-map.ts'
 import type { TransactionRequest } from './results.ts'
 import type { CallOptions } from './types.ts'
 
 /** A key or a range of keys that a write may change. */
-export type WriteTarget = { readonly store: string } & (
-  | { readonly key: string; readonly bounds?: never }
-  | { readonly bounds: KeyBounds }
-)
+export type WriteTarget =
+  KeyTarget | { readonly store: string; readonly bounds: KeyBounds; readonly op?: never }
+
+/** An operation on one key is its own target. */
+export type KeyTarget = {
+  readonly store: string
+  readonly key: string
+  readonly bounds?: never
+  readonly op?: Operation['op'] | undefined
+  readonly ifRevision?: number | undefined
+  readonly ifAbsent?: boolean | undefined
+  /** True if a condition of the write's transaction names the key. */
+  readonly isChecked?: boolean
+}
 
 /**
  * Decides which earlier writes a new write must wait for. `enter` gives the write its place in the queue. The
@@ -37,20 +47,28 @@ export type WriteOrderOptions = CallOptions & { readonly [writeOrderOption]?: Wr
  * already waits for all earlier ones. An entry of `byKey` is newer than any range that contains its key.
  */
 type LastWrites = {
-  readonly byKey: Map<string, PlaceInWriteOrder>
+  readonly byKey: Map<string, PlaceInWriteOrder | Increments>
   readonly byRange: RangeMap<PlaceInWriteOrder>
 }
 
 /** Tracks the unfinished writes of one client, by store name and key. */
 export class WriteOrder implements WriteOrdering {
   readonly #writesByStore = new Map<string, LastWrites>()
+  readonly #ordersIncrementsBySecret: boolean
+
+  /** With `ordersIncrementsBySecret`, an increment waits until `setSecret` is called on its place. */
+  constructor({ ordersIncrementsBySecret = false } = {}) {
+    this.#ordersIncrementsBySecret = ordersIncrementsBySecret
+  }
 
   enter(writeTargets: readonly WriteTarget[]): PlaceInWriteOrder {
     const place: PlaceInWriteOrder = new PlaceInWriteOrder(() => this.#remove(place, writeTargets))
     for (const target of writeTargets) {
       const writes = this.#writesOfStore(target.store)
-      if (target.bounds === undefined) enqueueKeyWrite(writes, target.key, place)
-      else enqueueRangeDelete(writes, target.bounds, place)
+      if (target.bounds !== undefined) enqueueRangeDelete(writes, target.bounds, place)
+      else if (this.#ordersIncrementsBySecret && isUnconditionalIncrement(target))
+        enqueueIncrement(writes, target.key, place)
+      else enqueueKeyWrite(writes, target.key, place)
     }
     return place
   }
@@ -68,16 +86,38 @@ export class WriteOrder implements WriteOrdering {
     for (const target of writeTargets) {
       const { byKey, byRange } = this.#writesOfStore(target.store)
       if (target.bounds !== undefined) byRange.delete(sortableRange(target.bounds), place)
-      else if (byKey.get(target.key) === place) byKey.delete(target.key)
+      else {
+        const lastWrite = byKey.get(target.key)
+        if (lastWrite instanceof Increments) lastWrite.remove(place)
+        if (lastWrite instanceof Increments ? lastWrite.isEmpty : lastWrite === place)
+          byKey.delete(target.key)
+      }
       if (byKey.size === 0 && byRange.isEmpty) this.#writesByStore.delete(target.store)
     }
   }
 }
 
-function enqueueKeyWrite({ byKey, byRange }: LastWrites, key: string, place: PlaceInWriteOrder): void {
-  const lastWrite = byKey.get(key) ?? (byRange.isEmpty ? undefined : byRange.get(sortableKey(key)))
-  if (lastWrite !== undefined) place.waitFor(lastWrite)
-  byKey.set(key, place)
+function isUnconditionalIncrement({ op, ifRevision, ifAbsent, isChecked }: KeyTarget): boolean {
+  return op === 'increment' && ifRevision === undefined && !ifAbsent && !isChecked
+}
+
+function lastWriteOf(
+  { byKey, byRange }: LastWrites,
+  key: string,
+): PlaceInWriteOrder | Increments | undefined {
+  return byKey.get(key) ?? (byRange.isEmpty ? undefined : byRange.get(sortableKey(key)))
+}
+
+function enqueueKeyWrite(writes: LastWrites, key: string, place: PlaceInWriteOrder): void {
+  lastWriteOf(writes, key)?.addFollower(place)
+  writes.byKey.set(key, place)
+}
+
+function enqueueIncrement(writes: LastWrites, key: string, place: PlaceInWriteOrder): void {
+  const lastWrite = lastWriteOf(writes, key)
+  const increments = lastWrite instanceof Increments ? lastWrite : new Increments(lastWrite)
+  increments.add(place)
+  writes.byKey.set(key, increments)
 }
 
 function enqueueRangeDelete(
@@ -89,10 +129,59 @@ function enqueueRangeDelete(
   for (const [key, lastWrite] of byKey) {
     if (!key.startsWith(bounds.prefix) || sortableKey(key) < range.from || sortableKey(key) >= range.to)
       continue
-    place.waitFor(lastWrite)
+    lastWrite.addFollower(place)
     byKey.delete(key)
   }
-  for (const lastWrite of byRange.set(range, place)) place.waitFor(lastWrite)
+  for (const lastWrite of byRange.set(range, place)) lastWrite.addFollower(place)
+}
+
+/**
+ * Consecutive unconditional increments of one key. Each waits only for those with its own secret, because different
+ * secrets share no batch, so a counter of many users would take one write in each round trip.
+ */
+class Increments {
+  readonly #earlierWrite: PlaceInWriteOrder | undefined
+  readonly #places = new Set<PlaceInWriteOrder>()
+  /** The increments from the oldest one without a secret on, each with the function that lets it continue. */
+  readonly #held = new Map<PlaceInWriteOrder, () => void>()
+  readonly #lastBySecret = new Map<string | undefined, PlaceInWriteOrder>()
+
+  constructor(earlierWrite: PlaceInWriteOrder | undefined) {
+    this.#earlierWrite = earlierWrite
+  }
+
+  get isEmpty(): boolean {
+    return this.#places.size === 0
+  }
+
+  add(place: PlaceInWriteOrder): void {
+    if (this.#places.has(place)) return
+    this.#places.add(place)
+    this.#earlierWrite?.addFollower(place)
+    this.#held.set(place, place.hold())
+    place.onSecret(() => this.#orderBySecret())
+  }
+
+  /** Makes a later write wait for all these increments. */
+  addFollower(follower: PlaceInWriteOrder): void {
+    for (const place of this.#places) place.addFollower(follower)
+  }
+
+  remove(place: PlaceInWriteOrder): void {
+    this.#places.delete(place)
+    if (this.#lastBySecret.get(place.secret) === place) this.#lastBySecret.delete(place.secret)
+  }
+
+  /** Goes in the order of the calls, because an async token function may return their secrets in any order. */
+  #orderBySecret(): void {
+    for (const [place, release] of this.#held) {
+      if (place.awaitsSecret) return
+      this.#lastBySecret.get(place.secret)?.addFollower(place)
+      this.#lastBySecret.set(place.secret, place)
+      this.#held.delete(place)
+      release()
+    }
+  }
 }
 
 let lastPlaceNumber = 0
@@ -118,6 +207,8 @@ export class PlaceInWriteOrder {
   /** The places that wait directly for this one. */
   #followers: PlaceInWriteOrder[] | undefined
   #hasEnded = false
+  #secret: string | undefined
+  #secretListeners: (() => void)[] | undefined
 
   constructor(remove: () => void) {
     this.#removeFromWriteOrder = remove
@@ -165,23 +256,49 @@ export class PlaceInWriteOrder {
     return this.#followers !== undefined
   }
 
-  waitFor(earlierPlace: PlaceInWriteOrder): void {
-    if (earlierPlace === this || earlierPlace.#followers?.at(-1) === this) return
-    earlierPlace.#followers ??= []
-    earlierPlace.#followers.push(this)
-    this.#awaitedWriteCount += 1
+  get secret(): string | undefined {
+    return this.#secret
+  }
+
+  get awaitsSecret(): boolean {
+    return this.#secretListeners !== undefined
+  }
+
+  /** Calls `listener` when the write has its secret, or has ended without a secret. */
+  onSecret(listener: () => void): void {
+    this.#secretListeners ??= []
+    this.#secretListeners.push(listener)
+  }
+
+  /** Only the first call counts. */
+  setSecret(secret: string | undefined): void {
+    const listeners = this.#secretListeners
+    if (listeners === undefined) return
+    this.#secret = secret
+    this.#secretListeners = undefined
+    for (const listener of listeners) listener()
+  }
+
+  /** Makes a later write wait for this place, unless this place has left the queue. */
+  addFollower(follower: PlaceInWriteOrder): void {
+    const hasLeft = this.#hasEnded && this.isFirstInWriteOrder
+    if (hasLeft || follower === this || this.#followers?.at(-1) === follower) return
+    this.#followers ??= []
+    this.#followers.push(follower)
+    follower.#awaitedWriteCount += 1
   }
 
   /** Makes the write wait, as for one more earlier write, until the returned function is called. */
   hold(): () => void {
     const placeAhead = new PlaceInWriteOrder(() => {})
-    this.waitFor(placeAhead)
+    placeAhead.addFollower(this)
     return () => placeAhead.leave()
   }
 
   /** Must be called when the write has succeeded or failed. Calling it again is harmless. */
   leave(): void {
     if (this.#hasEnded) return
+    this.setSecret(undefined)
     this.#hasEnded = true
     this.backendCall = undefined
     this.onFirstInWriteOrder = undefined
@@ -229,16 +346,17 @@ export class WriteOrderWait implements TimeoutHandler {
   readonly #place: PlaceInWriteOrder
   readonly #options: WriteOrderWaitOptions
   readonly #onAbort: (() => void) | undefined
+  readonly #onFirst = (): void => {
+    this.cancel()
+    this.#options.onFirstInWriteOrder()
+  }
 
   /** The write must still have an earlier write to wait for, and the signal must not be aborted. */
   constructor(place: PlaceInWriteOrder, options: WriteOrderWaitOptions) {
-    const { deadline, signal, onFirstInWriteOrder } = options
+    const { deadline, signal } = options
     this.#place = place
     this.#options = options
-    place.onFirstInWriteOrder = () => {
-      this.cancel()
-      onFirstInWriteOrder()
-    }
+    place.onFirstInWriteOrder = this.#onFirst
     deadline?.timeouts.set(this, deadline.at, performance.now())
     if (signal === undefined) return
     this.#onAbort = () => this.#fail(signal.reason)
@@ -251,7 +369,8 @@ export class WriteOrderWait implements TimeoutHandler {
 
   cancel(): void {
     const { deadline, signal } = this.#options
-    this.#place.onFirstInWriteOrder = undefined
+    // The write may wait again by now, for room in the write window.
+    if (this.#place.onFirstInWriteOrder === this.#onFirst) this.#place.onFirstInWriteOrder = undefined
     deadline?.timeouts.clear(this)
     if (this.#onAbort !== undefined) signal?.removeEventListener('abort', this.#onAbort)
   }
@@ -317,12 +436,16 @@ export function withReservedPlace<Options extends CallOptions>(
 /**
  * Lists the keys and ranges that a transaction may write. Both branches count, because either branch may run.
  */
-export function writeTargetsOf({ onSuccess, onFailure }: TransactionRequest): WriteTarget[] {
-  return [...onSuccess, ...onFailure]
-    .filter(isWrite)
-    .map((operation) =>
-      operation.op === 'deletePrefix'
-        ? { store: operation.store, bounds: { prefix: String(operation.prefix), start: '', end: '' } }
-        : { store: operation.store, key: String(operation.key) },
-    )
+export function writeTargetsOf({ conditions, onSuccess, onFailure }: TransactionRequest): WriteTarget[] {
+  const checkedKeys = new Set(conditions.map(({ key }) => key))
+  return [...onSuccess, ...onFailure].filter(isWrite).map((operation) =>
+    operation.op === 'deletePrefix'
+      ? { store: operation.store, bounds: { prefix: String(operation.prefix), start: '', end: '' } }
+      : {
+          store: operation.store,
+          key: String(operation.key),
+          op: operation.op,
+          isChecked: checkedKeys.has(operation.key),
+        },
+  )
 }

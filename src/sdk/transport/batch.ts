@@ -1,8 +1,9 @@
 // The calls of one `POST /v1/batch`: which calls fit, how they are encoded, and which result each gets.
 
 import { msgpackType } from '../../protocol/rest.ts'
+import { keyId } from '../model/operations.ts'
 import { maxBatchWork } from '../model/work.ts'
-import { PlaceInWriteOrder } from '../model/write-order.ts'
+import { type KeyTarget, PlaceInWriteOrder, type WriteTarget } from '../model/write-order.ts'
 import type { Attempt, BatchableRequest, Call } from './call.ts'
 import { packBatch } from './codec.ts'
 import { mayProxyRefuseKey } from './paths.ts'
@@ -26,6 +27,7 @@ export class Batch {
   /** The places of the writes, oldest first, if the batch has followers. */
   #places: readonly PlaceInWriteOrder[] = []
   #session: SessionSequenceNumber | undefined
+  #keyedTouches: KeyedTouches | undefined
   #operations = 0
   #bytes = 0
 
@@ -34,13 +36,22 @@ export class Batch {
     for (const attempt of heads) this.#add(attempt)
   }
 
+  /** The estimated size of the request. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
   /**
    * Adds the queued writes that wait only for writes of this batch (`safety.md`, rule 18), until the batch
    * has `maxCalls` calls or is full.
    */
   addFollowers(
     start: StartFollower,
-    { maxCalls, isNodeOlder }: { readonly maxCalls: number; readonly isNodeOlder: boolean },
+    {
+      maxCalls,
+      maxBytes,
+      isNodeOlder,
+    }: { readonly maxCalls: number; readonly maxBytes: number; readonly isNodeOlder: boolean },
   ): void {
     const [first, second] = this.attempts
     if (first === undefined || !this.attempts.some(({ call }) => call.place?.hasFollowers)) return
@@ -55,8 +66,8 @@ export class Batch {
       const fits =
         this.attempts.length < maxCalls &&
         this.#operations + work.operations <= maxBatchWork.operations &&
-        this.#bytes + work.bytes <= maxBatchWork.bytes
-      if (wouldDelayOthers || !fits) return false
+        this.#bytes + work.bytes <= maxBytes
+      if (wouldDelayOthers || !fits || this.#keyedTouches?.couldOvertake(call)) return false
       const attempt = start(call, first, this.#session?.sessionId) as BatchedAttempt | undefined
       if (attempt === undefined) return false
       this.#add(attempt)
@@ -126,6 +137,40 @@ export class Batch {
     this.#session ??= writeId?.sequenceNumber
     this.#operations += request.work.operations
     this.#bytes += request.work.bytes
+    if (writeId?.idempotencyKey !== undefined && request.writeTargets?.some(({ op }) => op === 'touch')) {
+      this.#keyedTouches ??= new KeyedTouches()
+      this.#keyedTouches.add(request.writeTargets)
+    }
+  }
+}
+
+/**
+ * A batch's writes that have an idempotency key and a `touch`. The cluster does not remember that such a write has
+ * found no key. So if the batch is sent again, only that write runs again, after the writes that followed it.
+ */
+class KeyedTouches {
+  /** What these writes do with each key. Undefined for a key with different operations. */
+  readonly #opByKey = new Map<string, WriteTarget['op']>()
+  #deletesRange = false
+
+  add(writeTargets: readonly WriteTarget[]): void {
+    for (const target of writeTargets) {
+      if (target.bounds !== undefined) this.#deletesRange = true
+      else this.#opByKey.set(keyId(target), this.#hasOtherOp(target) ? undefined : target.op)
+    }
+  }
+
+  /** Touches may follow touches, and increments may follow increments, so that a busy key stays fast. */
+  couldOvertake({ request: { writeTargets = [] } }: Call): boolean {
+    return writeTargets.some((target) => {
+      if (this.#deletesRange || target.bounds !== undefined) return true
+      const mayRepeat = target.op === 'touch' || target.op === 'increment'
+      return mayRepeat ? this.#hasOtherOp(target) : this.#opByKey.has(keyId(target))
+    })
+  }
+
+  #hasOtherOp(target: KeyTarget): boolean {
+    return this.#opByKey.has(keyId(target)) && this.#opByKey.get(keyId(target)) !== target.op
   }
 }
 

@@ -13,6 +13,7 @@ import {
   type StartFollower,
   unbatchedRequestOf,
 } from './batch.ts'
+import type { BatchSize } from './batch-size.ts'
 import type { Attempt } from './call.ts'
 import type { Credential } from './credentials.ts'
 import { type HttpResponse, type RequestEffect, readNodeError } from './retry-rules.ts'
@@ -75,11 +76,13 @@ type BatchQueue = {
 export class Batcher {
   readonly #sendRequest: SendRequest
   readonly #startFollower: StartFollower
+  readonly #batchSize: BatchSize
   #olderNodeUntil = 0
   readonly #queues = new Set<BatchQueue>()
   #lastQueue: BatchQueue | undefined
 
-  constructor(sendRequest: SendRequest, startFollower: StartFollower) {
+  constructor(sendRequest: SendRequest, startFollower: StartFollower, batchSize: BatchSize) {
+    this.#batchSize = batchSize
     this.#startFollower = startFollower
     this.#sendRequest = sendRequest
   }
@@ -189,12 +192,16 @@ export class Batcher {
     if (first === undefined) return
     const batch = new Batch(heads)
     try {
-      batch.addFollowers(this.#startFollower, { maxCalls, isNodeOlder: this.#isNodeOlder })
+      batch.addFollowers(this.#startFollower, {
+        maxCalls,
+        maxBytes: this.#batchSize.maxBytes,
+        isNodeOlder: this.#isNodeOlder,
+      })
       const { request } = first.call
       const isAlone = batch.attempts.length === 1
       const ownRequest = isAlone ? unbatchedRequestOf(request) : undefined
       if (ownRequest !== undefined) return await this.#sendAlone(first, ownRequest)
-      const response = await this.#sendRequest(
+      const response = await this.#sendAndMeasure(
         first.endpoint,
         batch.buildRequest(),
         new SharedRequest(batch.attempts, first.credential),
@@ -219,7 +226,7 @@ export class Batcher {
     const headers = writeId && Object.assign(headerObject(writeId.header()), request.headers)
     try {
       attempt.endWithResponse(
-        await this.#sendRequest(
+        await this.#sendAndMeasure(
           endpoint,
           headers === undefined ? request : { ...request, headers },
           sharedRequest,
@@ -227,6 +234,20 @@ export class Batcher {
       )
     } catch (cause) {
       attempt.endWithFailure(cause)
+    }
+  }
+
+  async #sendAndMeasure(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
+    const sentAt = performance.now()
+    let response: HttpResponse | undefined
+    try {
+      response = await this.#sendRequest(endpoint, request, options)
+      return response
+    } finally {
+      this.#batchSize.record(
+        { bytes: request.body?.length ?? 0, durationMs: performance.now() - sentAt },
+        response,
+      )
     }
   }
 
@@ -242,6 +263,8 @@ export class Batcher {
       for (const head of heads) this.#enqueue(head)
       return
     }
+    if (refusal.status === 413 && readNodeError(refusal)?.code !== 'result-too-large')
+      this.#batchSize.recordTooLarge(batch.bytes)
     const middleIndex = Math.ceil(heads.length / 2)
     const maxCalls = Math.ceil(batch.attempts.length / 2)
     await Promise.all([

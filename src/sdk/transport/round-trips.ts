@@ -26,11 +26,17 @@ export class RoundTripEstimator {
   readonly defaultReserveMs: number
   readonly #callTimeoutMs: number
   readonly #measurements = new Map<string, RoundTripMeasurement>()
+  #lowestMs: number | undefined
 
   /** `callTimeoutMs` is the timeout of a call. */
   constructor(callTimeoutMs: number) {
     this.#callTimeoutMs = callTimeoutMs
     this.defaultReserveMs = Math.min(maxDefaultReserveMs, callTimeoutMs / 5)
+  }
+
+  /** The fastest round trip to any endpoint. Undefined before the first response. */
+  get lowestMs(): number | undefined {
+    return this.#lowestMs
   }
 
   /**
@@ -46,6 +52,7 @@ export class RoundTripEstimator {
     const elapsedMs = receivedAt - sentAt
     const lastMs = elapsedMs >= allowedNodeWaitMs ? elapsedMs - allowedNodeWaitMs : elapsedMs
     const lowestMs = Math.min(lastMs, this.#measurements.get(endpoint)?.lowestMs ?? lastMs)
+    this.#lowestMs = Math.min(lastMs, this.#lowestMs ?? lastMs)
     this.#measurements.set(endpoint, { lastMs, lowestMs, measuredAt: receivedAt })
   }
 

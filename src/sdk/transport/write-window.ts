@@ -7,6 +7,7 @@
 
 import type { Work } from '../model/work.ts'
 import type { PlaceInWriteOrder } from '../model/write-order.ts'
+import type { RoundTripEstimator } from './round-trips.ts'
 
 /** This many bytes count as one more operation. */
 const bytesPerOperation = 2048
@@ -36,18 +37,17 @@ export class WriteWindow {
   readonly #waiting = new Map<WindowedWrite, () => void>()
   #workInFlight = 0
   #rate = initialRate
-  /** The lowest latency of a write, up to a limit, because a high latency may come from an overload. */
-  #roundTripMs: number
+  readonly #roundTrips: Pick<RoundTripEstimator, 'lowestMs'>
   /** The lowest latency of a write. Undefined until a write has run without a burst that could explain it. */
   #idleLatencyMs: number | undefined
   #finishedWork = 0
   #measuredSince = 0
   #lastLeftAt = 0
 
-  constructor(callTimeoutMs: number) {
+  constructor(callTimeoutMs: number, roundTrips: Pick<RoundTripEstimator, 'lowestMs'>) {
     this.#callTimeoutMs = callTimeoutMs
     this.#periodMs = callTimeoutMs / 4
-    this.#roundTripMs = callTimeoutMs / 20
+    this.#roundTrips = roundTrips
   }
 
   /** Admits a write that is first in the order of writes, or else holds its place until there is room. */
@@ -94,9 +94,9 @@ export class WriteWindow {
   }
 
   #hasRoomFor({ deadline }: WindowedWrite, now: number): boolean {
-    if (minRoundTripsPerTimeout * (this.#idleLatencyMs ?? 0) > this.#callTimeoutMs) return true
-    // The window stays above the work of one round trip, or a distant client would never clear a backlog.
-    return this.#workInFlight <= this.#rate * Math.max((deadline - now) / 4, 1.25 * this.#roundTripMs)
+    const latencyMs = this.#idleLatencyMs ?? this.#roundTrips.lowestMs ?? 0
+    if (minRoundTripsPerTimeout * latencyMs > this.#callTimeoutMs) return true
+    return this.#workInFlight <= (this.#rate * Math.max(0, deadline - now)) / 4
   }
 
   #measureIdleLatency({ deadline }: WindowedWrite, now: number): void {
@@ -109,7 +109,6 @@ export class WriteWindow {
 
   #measure(work: number, { admittedAt, now }: { readonly admittedAt: number; readonly now: number }): void {
     const latencyMs = now - admittedAt
-    this.#roundTripMs = Math.min(latencyMs, this.#roundTripMs)
     const elapsedMs = Math.max(1, now - this.#measuredSince)
     const rate = (this.#finishedWork + work) / elapsedMs
     // Without a delay, a low rate shows only that the application had little to write.

@@ -106,6 +106,12 @@ it('a flood of small writes sends none too late, and costs its client no lock', 
     expect(locks.filter(({ signal }) => signal.aborted)).toEqual([])
   }))
 
+it('a write that has waited for an earlier write of its keys can then wait for the window', () =>
+  withServer({ keysPerMs: 10, roundTripMs: 1 }, async (store) => {
+    const ends = await Promise.all([burst(store, 30), delay(1).then(() => burst(store, 1))])
+    expect(new Set(ends.flat())).toEqual(new Set(['done']))
+  }))
+
 it('a distant client sends more at once when it has seen that the cluster keeps up', () =>
   withServer({ keysPerMs: 10_000, roundTripMs: 300 }, async (store) => {
     expect(await durationOf(burst(store, 80))).toBeLessThan(4 * 300)

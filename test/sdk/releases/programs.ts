@@ -1,0 +1,164 @@
+// Generates small client programs with their surroundings, and runs them with any release of the SDK.
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { setTimeout as delay } from 'node:timers/promises'
+import type * as sdk from '../../../src/sdk/index.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { fetchThrough, type Surroundings } from './surroundings.ts'
+
+type Sdk = typeof sdk
+
+type CallInputs = {
+  readonly op: Sdk['op']
+  readonly store: sdk.Store
+  readonly commit: (...operations: sdk.Operation[]) => Promise<unknown>
+  /** A key that only this call writes. */
+  readonly own: string
+  readonly shared: string
+  readonly value: Uint8Array
+  readonly options: { readonly idempotencyKey?: string }
+}
+
+const calls = {
+  set: ({ store, shared, value, options }) => store.set(shared, value, options),
+  delete: ({ store, shared, options }) => store.delete(shared, options),
+  increment: ({ store, shared, options }) => store.increment(shared, 1, options),
+  touch: ({ store, shared, options }) => store.touch(`session/${shared}`, { ttl: '1h', ...options }),
+  deleteRange: ({ store, own, options }) => store.deleteRange({ prefix: own }, options),
+  import: ({ store, own, options }) =>
+    store.setMany(
+      Array.from({ length: 100 }, (_, n) => [`${own}${n}`, ''] as const),
+      options,
+    ),
+  'save and point': ({ store, own, shared, value, options }) =>
+    store.setMany(
+      [
+        [own, value],
+        [shared, own],
+      ],
+      options,
+    ),
+  'save and count': ({ commit, op, store, own, shared, value }) =>
+    commit(op.set(store, own, value), op.increment(store, shared)),
+  'replace a folder': ({ commit, op, store, shared, value }) =>
+    commit(op.deletePrefix(store, `${shared}/`), op.set(store, `${shared}/file`, value)),
+} satisfies Record<string, (inputs: CallInputs) => Promise<unknown>>
+
+type Program = Surroundings & {
+  /** The program makes these calls in turn, and waits for none of them. */
+  readonly kinds: readonly (keyof typeof calls)[]
+  readonly callCount: number
+  readonly pauseMs: number
+  readonly valueKiB: number
+  readonly sharedKeys: number
+  readonly secrets: number
+  readonly hasIdempotencyKeys: boolean
+  readonly isNewClient: boolean
+  readonly timeoutMs: number
+}
+
+export function generateProgram(seed: number): Program {
+  const random = new Random(seed)
+  const valueKiB = random.pick([0, 1, 20, 100, 100, 300, 600])
+  const kinds = [
+    ...(Object.keys(calls) as Program['kinds']),
+    'set',
+    'save and point',
+    'save and count',
+  ] as const
+  return {
+    roundTripMs: random.pick([2, 20, 50, 100, 300, 600]),
+    commitMs: random.pick([2, 2, 40, 400]),
+    uplinkMbits: random.pick([1, 5, 20, 100, 1000]),
+    maxBodyKiB: random.pick([Math.max(128, 1.5 * valueKiB), 1024, 16_384]),
+    kinds: Array.from({ length: random.pick([1, 1, 2, 3]) }, () => random.pick(kinds)),
+    callCount: 2 + random.below(valueKiB < 100 ? 100 : 40),
+    pauseMs: random.pick([0, 0, 10, 50, 200]),
+    valueKiB,
+    sharedKeys: random.pick([1, 1, 1, 3, 1000]),
+    secrets: random.pick([1, 1, 5]),
+    hasIdempotencyKeys: random.happens(0.2),
+    isNewClient: random.happens(0.3),
+    timeoutMs: random.pick([2000, 5000]),
+  }
+}
+
+/**
+ * Describes how `candidate` fails a program that a release completes with time to spare. The timeout is fitted to
+ * that release, because a program that is far from its timeout shows nothing. Must be called in virtual time.
+ */
+export async function findBreak(
+  candidate: Sdk,
+  releases: Readonly<Record<string, Sdk>>,
+  generated: Program,
+): Promise<string | undefined> {
+  // A new client needs one more round trip than 0.6.0, in which it measures its link.
+  const timeoutFor = ({ longestCallMs }: Run) =>
+    Math.ceil(2 * (longestCallMs + generated.roundTripMs + generated.commitMs))
+  if ((await runProgram(candidate, generated)).errorCodes.length === 0) return undefined
+  for (const [version, release] of Object.entries(releases)) {
+    if (version === '0.5.0' && needsUnorderedIncrements(generated)) continue
+    const patientRun = await runProgram(release, { ...generated, timeoutMs: 30_000 })
+    if (patientRun.errorCodes.length > 0) continue
+    const program = { ...generated, timeoutMs: Math.max(generated.timeoutMs, timeoutFor(patientRun)) }
+    const { errorCodes } = await runProgram(candidate, program)
+    if (errorCodes.length > 0 && (await runProgram(release, program)).errorCodes.length === 0)
+      return `${errorCodes.length} calls fail (${[...new Set(errorCodes)]}), and none with ${version}: ${JSON.stringify(program)}`
+  }
+  return undefined
+}
+
+/**
+ * 0.5.0 sent transactions that share only a counter in parallel. Since 0.6.0 those of one secret keep their order,
+ * so each round trip carries only one body of them.
+ */
+function needsUnorderedIncrements({ kinds, callCount, valueKiB, maxBodyKiB }: Program): boolean {
+  return kinds.includes('save and count') && callCount * valueKiB > Math.min(maxBodyKiB, 4096)
+}
+
+type Run = { readonly errorCodes: readonly string[]; readonly longestCallMs: number }
+
+/** Must be called in virtual time. */
+async function runProgram({ connect, op }: Sdk, program: Program): Promise<Run> {
+  const user = new AsyncLocalStorage<number>()
+  await using client = connect({
+    endpoints: ['http://proxy.invalid'],
+    token: program.secrets === 1 ? 'secret' : () => `secret-${user.getStore() ?? 0}`,
+    timeout: program.timeoutMs,
+    fetch: fetchThrough(program),
+  })
+  const store = client.store('default')
+  if (!program.isNewClient) await store.set('first', '')
+  const value = new Uint8Array(1024 * program.valueKiB)
+  const errorCodes: string[] = []
+  let longestCallMs = 0
+  const call = async (n: number): Promise<void> => {
+    if (program.pauseMs > 0) await delay(n * program.pauseMs)
+    const options = program.hasIdempotencyKeys ? { idempotencyKey: `${n}` } : {}
+    const commit: CallInputs['commit'] = (...operations) =>
+      client
+        .transaction()
+        .onSuccess(...operations)
+        .commit(options)
+    const inputs = {
+      op,
+      store,
+      commit,
+      own: `own/${n}/`,
+      shared: `${n % program.sharedKeys}`,
+      value,
+      options,
+    }
+    const makeCall: (inputs: CallInputs) => Promise<unknown> =
+      calls[program.kinds[n % program.kinds.length] ?? 'set']
+    const startedAt = performance.now()
+    await user.run(n % program.secrets, makeCall, inputs).catch((error: sdk.TrivetError) => {
+      // Any other error is a fault of the model, and would hide the program from the comparison.
+      if (!/timed out|not sent|within|no response/i.test(error.message)) throw error
+      errorCodes.push(error.code)
+    })
+    longestCallMs = Math.max(longestCallMs, performance.now() - startedAt)
+  }
+  await Promise.all(Array.from({ length: program.callCount }, (_, n) => call(n)))
+  return { errorCodes, longestCallMs }
+}
