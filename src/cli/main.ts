@@ -52,7 +52,11 @@ if (runsNode) process.env['NODE_COMPILE_CACHE'] ??= compileCachePath
 // `trivet start` loads only the commands that run nodes, because it would keep the other commands in memory.
 const { run } = await (runsNode ? import('./node-program.ts') : import('./program.ts'))
 const { escapeControls } = await import('./terminal-text.ts')
-const status = await run(args, (message) => process.stderr.write(`${escapeControls(message)}\n`))
+const { isJournal, withPriority } = await import('./server/journal.ts')
+const status = await run(args, (message) => {
+  const text = `${escapeControls(message)}\n`
+  process.stderr.write(isJournal(2) ? withPriority('error', text) : text)
+})
 
 // Exit explicitly, because a handle that a failed command left open must not keep the shell waiting. First
 // wait until all output is written, even into a pipe.

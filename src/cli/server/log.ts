@@ -8,6 +8,7 @@ import { type Logger, pino, stdSerializers, stdTimeFunctions } from 'pino'
 import { isLogLevel, type LogLevel, logLevels } from '../../node/config/config.ts'
 import { withSourceLines } from '../source-lines.ts'
 import { escapeControls, oneLine } from '../terminal-text.ts'
+import { isJournal, withPriority } from './journal.ts'
 import { LogFile } from './log-file.ts'
 
 export type LogOutput = 'file' | 'stdout'
@@ -72,6 +73,10 @@ export async function createLog(directory: string, options: LogOptions): Promise
     serializers: { err: stdSerializers.errWithCause },
     hooks: { streamWrite: withSourceLines },
   }
+  const printsToJournal = isJournal(1)
+  const print = (text: string, line: string): void => {
+    process.stdout.write(printsToJournal ? withPriority(levelOf(line), text) : text)
+  }
   if (output === 'stdout') {
     // Use ISO dates and level names, because log collectors understand those without configuration.
     const logger = pino(
@@ -80,7 +85,7 @@ export async function createLog(directory: string, options: LogOptions): Promise
         timestamp: stdTimeFunctions.isoTime,
         formatters: { level: (name) => ({ level: name }) },
       },
-      { write: (line) => void process.stdout.write(escapeControls(line)) },
+      { write: (line) => print(escapeControls(line), line) },
     )
     return { logger }
   }
@@ -91,8 +96,9 @@ export async function createLog(directory: string, options: LogOptions): Promise
   const logger = pino(commonOptions, {
     write: (line) => {
       file.write(escapeControls(line))
-      // Do not print a fatal error, because the code that ends the process prints it on standard error.
-      if (!isFatal(line)) process.stdout.write(`${toReadableLine(line)}\n`)
+      // Do not print a fatal error, because the code that ends the process prints it on standard error. But
+      // the journal needs it with its level, which Node's report of an uncaught exception lacks.
+      if (printsToJournal || levelOf(line) !== 'fatal') print(`${toReadableLine(line)}\n`, line)
     },
   })
   return { logger, file }
@@ -147,8 +153,9 @@ function messageOf(record: Readonly<Record<string, unknown>>): string {
   return [...new Set(messageParts)].join(': ')
 }
 
-function isFatal(line: string): boolean {
-  return Number(parseRecord(line)?.['level']) >= 60
+function levelOf(line: string): string {
+  const level = parseRecord(line)?.['level']
+  return levelNames[Number(level)] ?? String(level)
 }
 
 function parseRecord(line: string): Readonly<Record<string, unknown>> | undefined {
