@@ -6,7 +6,24 @@
 # ca.key and ca.crt are the CA. tls/n1/tls.key and tls/n1/tls.crt belong on the machine of n1.
 set -eu
 umask 077
-key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+# `trivet deploy` has the certificates put elsewhere.
+output=${CERTIFICATES_DIRECTORY:-tls}
+
+fail() { echo "$1" >&2 && exit 1; }
+
+# The LibreSSL of macOS would spell out the curve, and sign with SHA-1. Clients refuse both.
+new_key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:named_curve -out "$1"; }
+
+keep_out_of_git() { grep -qsxF "$1" .gitignore || printf '\n%s\n' "$1" >> .gitignore; }
+
+command -v openssl > /dev/null || fail 'Making certificates needs openssl: install it.'
+for node in "$@"; do
+  case $node in
+    *[!A-Za-z0-9_.:=*,\ -]* | .* | *=*=*) ;;
+    ?*=?*) continue ;;
+  esac
+  fail "A node must be NAME=HOST, such as n1=10.0.0.1, and not \"$node\"."
+done
 
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
@@ -29,12 +46,20 @@ authorityKeyIdentifier = keyid
 END
 
 if [ ! -e ca.crt ]; then
-  openssl req -x509 $key -days 3650 -subj '/CN=Trivet CA' -config "$work/openssl.cnf" -extensions ca -keyout ca.key -out ca.crt
-  chmod a+r ca.crt
+  keep_out_of_git /ca.key
+  # An existing key stays, so the new ca.crt verifies what that key has signed.
+  [ -e ca.key ] || { new_key "$work/ca.key" && mv "$work/ca.key" .; }
+  openssl req -new -x509 -sha256 -key ca.key -days 3650 -subj '/CN=Trivet CA' -config "$work/openssl.cnf" -extensions ca -out "$work/ca.crt"
+  chmod a+r "$work/ca.crt"
+  mv "$work/ca.crt" .
   echo 'ca.crt is a new CA: clients need this file.'
+elif [ ! -e ca.key ]; then
+  fail 'ca.crt is here without ca.key, which signs the certificates: put ca.key back.'
+elif openssl x509 -in ca.crt -noout -text | grep -q 'Field Type'; then
+  fail 'ca.crt spells out its curve, so clients refuse it: move ca.crt and ca.key away to get a new CA.'
 elif ! openssl x509 -in ca.crt -noout -text | grep -q 'Key Usage'; then
   # Same key, name and expiry, so both files verify the same certificates.
-  openssl x509 -in ca.crt -signkey ca.key -preserve_dates -clrext -extfile "$work/openssl.cnf" -extensions ca -out ca-strict.crt
+  openssl x509 -in ca.crt -sha256 -signkey ca.key -preserve_dates -clrext -extfile "$work/openssl.cnf" -extensions ca -out ca-strict.crt
   chmod a+r ca-strict.crt
   echo 'ca.crt has no key usage, so strict clients such as Python 3.13 refuse it: give them ca-strict.crt.'
 fi
@@ -46,10 +71,13 @@ for node in "$@"; do
     *[!0-9.]*) name=DNS:$host ;;
     *) name=IP:$host ;;
   esac
-  mkdir -p "tls/$id"
-  openssl req $key -subj "/CN=$id" -keyout "tls/$id/tls.key" -out "$work/request"
+  new_key "$work/tls.key"
+  openssl req -new -sha256 -key "$work/tls.key" -subj "/CN=$id" -config "$work/openssl.cnf" -out "$work/request"
   { cat "$work/openssl.cnf"; echo "subjectAltName = $name"; } > "$work/node.cnf"
-  openssl x509 -req -in "$work/request" -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \
-    -extfile "$work/node.cnf" -extensions node -out "tls/$id/tls.crt"
-  echo "tls/$id/tls.crt is for $host, until $(openssl x509 -in "tls/$id/tls.crt" -noout -enddate | cut -d= -f2)"
+  openssl x509 -req -sha256 -in "$work/request" -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 16)" -days 365 \
+    -extfile "$work/node.cnf" -extensions node -out "$work/tls.crt"
+  [ "$output" != tls ] || keep_out_of_git '/tls/*/tls.key'
+  mkdir -p "$output/$id"
+  mv "$work/tls.key" "$work/tls.crt" "$output/$id"
+  echo "$output/$id/tls.crt is for $host, until $(openssl x509 -in "$output/$id/tls.crt" -noout -enddate | cut -d= -f2)"
 done
