@@ -108,10 +108,23 @@ const heartbeatsPerElection = 5
  * bootstrap: such errors are returned in `foundingErrors`.
  */
 export function loadConfig(path: string, env: Environment): ClusterConfig {
-  const reader = new ConfigReader(path, readSource(path), env)
+  return parseConfig(readSource(path), { path, env, isReadableFile })
+}
+
+/** What a configuration depends on besides its text. `trivet deploy` passes those of another machine. */
+type Surroundings = {
+  readonly path: string
+  readonly env: Environment
+  readonly isReadableFile: (path: string) => boolean
+}
+
+/** Like `loadConfig`, for the text of the file. */
+export function parseConfig(source: string, surroundings: Surroundings): ClusterConfig {
+  const { path, env } = surroundings
+  const reader = new ConfigReader(path, source, env)
   if (!reader.isValidYaml) throw new ConfigError([...reader.hints, ...reader.errors])
   if (!reader.isPresent(reader.root)) throw new ConfigError([`${path} is empty`])
-  const config = readConfig(reader, resolve(path), env)
+  const config = readConfig(reader, { ...surroundings, path: resolve(path) })
   const { errors, bootstrapErrors } = reader
   if (config === undefined || errors.length > bootstrapErrors.length)
     throw new ConfigError([...reader.hints, ...errors])
@@ -131,7 +144,8 @@ export function loadLogins(path: string, env: Environment): readonly LoginRule[]
   return rules
 }
 
-function readSource(path: string): string {
+/** Reads the text of a configuration file. Throws `ConfigError`. */
+export function readSource(path: string): string {
   try {
     const bytes = readAtMost(path, maxFileBytes + 1)
     if (bytes.length > maxFileBytes) throw new ConfigError([`${path} is larger than ${maxFileBytes} bytes`])
@@ -166,7 +180,8 @@ function readAtMost(path: string, max: number): Buffer {
   }
 }
 
-function readConfig(reader: ConfigReader, path: string, env: Environment): ClusterConfig | undefined {
+function readConfig(reader: ConfigReader, surroundings: Surroundings): ClusterConfig | undefined {
+  const { path, env } = surroundings
   const configDirectory = dirname(path)
   const fields = reader.fields(reader.root, [
     'cluster',
@@ -190,7 +205,7 @@ function readConfig(reader: ConfigReader, path: string, env: Environment): Clust
     test: isDisplayName,
   })
   const secret = readClusterSecret(reader, fields.secret)
-  const tls = readTls(reader, fields.tls, configDirectory)
+  const tls = readTls(reader, fields.tls, surroundings)
   const http = readHttp(reader, fields.http)
   const nodes = readNodes(reader, {
     nodes: fields.nodes,
@@ -216,15 +231,15 @@ function readConfig(reader: ConfigReader, path: string, env: Environment): Clust
   return cluster === undefined ? undefined : { path, cluster, nodes, tls, http, limits, stores, ...config }
 }
 
-function readTls(reader: ConfigReader, field: ConfigValue, configDirectory: string): ClusterConfig['tls'] {
+function readTls(reader: ConfigReader, field: ConfigValue, surroundings: Surroundings): ClusterConfig['tls'] {
   if (!reader.isPresent(field)) return undefined
   const fields = reader.fields(field, ['cert', 'key'])
   if (fields === undefined) return undefined
   const readPath = (pathField: ConfigValue) => {
     const text = reader.text(pathField, { expected: 'the path of a PEM file', test: (value) => value !== '' })
     if (text === undefined) return undefined
-    const file = resolve(configDirectory, text)
-    if (!isReadableFile(file))
+    const file = resolve(dirname(surroundings.path), text)
+    if (!surroundings.isReadableFile(file))
       reader.addError(pathField, `expected a file that can be read, found none at ${file}`)
     return file
   }
