@@ -54,3 +54,21 @@ export function wholeNumberParser(min: number, max: number): (text: string) => n
     return parsedNumber
   }
 }
+
+/** Reads an environment variable that can replace a flag. An empty variable counts as not set. */
+export function environmentVariable(name: string): string | undefined {
+  const text = process.env[name]?.trim()
+  return text === '' ? undefined : text
+}
+
+/**
+ * Reads a boolean environment variable. Throws unless its value is `true`, `false`, `1` or `0`, because a
+ * typo must not count as false.
+ */
+export function booleanVariable(name: string): boolean | undefined {
+  const text = environmentVariable(name)
+  if (text === undefined) return undefined
+  if (/^(true|1)$/i.test(text)) return true
+  if (/^(false|0)$/i.test(text)) return false
+  throw new Error(`${name} must be true or false, and not ${JSON.stringify(text)}.`)
+}

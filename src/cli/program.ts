@@ -20,6 +20,7 @@ import { addTokenCommands } from './commands/tokens.ts'
 import { addUsageCommand } from './commands/usage.ts'
 import { addWatchCommand } from './commands/watch.ts'
 import { addCopyCommands } from './copy/command.ts'
+import { addDeployCommands } from './deploy/command.ts'
 import { configureHelp } from './help.ts'
 import { addHistoryCommands } from './history/history.ts'
 import { addRevertCommand } from './history/revert.ts'
@@ -73,6 +74,7 @@ function addCommands(program: Command, setExitStatus: (status: number) => void):
   addAppCommands(program)
   program.commandsGroup('Run nodes:')
   addServerCommands(program, setExitStatus)
+  addDeployCommands(program)
   program.commandsGroup('Operate a cluster:')
   addClusterCommands(program)
   addMemberCommands(program)

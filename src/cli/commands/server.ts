@@ -5,7 +5,14 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
-import { collectRepeatedFlag, defaultDataDirectory, helpExample, wholeNumberParser } from '../flags.ts'
+import {
+  booleanVariable,
+  collectRepeatedFlag,
+  defaultDataDirectory,
+  environmentVariable,
+  helpExample,
+  wholeNumberParser,
+} from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import type { InitOptions } from '../server/init.ts'
 import type { LogOutput } from '../server/log.ts'
@@ -19,23 +26,6 @@ const logLevels = ['debug', 'info', 'warn', 'error'] as const satisfies readonly
 const logOutputs = ['file', 'stdout'] as const satisfies readonly LogOutput[]
 
 const threadsHelp = 'number of threads for clients; 0 uses the main thread (default: depends on the cores)'
-
-/** Reads an environment variable that can replace a flag. An empty variable counts as not set. */
-function environmentVariable(name: string): string | undefined {
-  const text = process.env[name]?.trim()
-  return text === '' ? undefined : text
-}
-
-/**
- * Reads a boolean environment variable. Throws unless its value is `true`, `false`, `1` or `0`, because a
- * typo must not count as false.
- */
-function isVariableTrue(name: string): boolean {
-  const text = environmentVariable(name) ?? 'false'
-  if (/^(true|1)$/i.test(text)) return true
-  if (/^(false|0)$/i.test(text)) return false
-  throw new Error(`${name} must be true or false, and not ${JSON.stringify(text)}.`)
-}
 
 function logOutputOf(text: string): LogOutput {
   const output = logOutputs.find((name) => name === text)
@@ -190,7 +180,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
           node,
           statefulSet,
           restored: flags.restored ?? environmentVariable('TRIVET_RESTORED'),
-          holdUpgrade: flags.holdUpgrade ?? isVariableTrue('TRIVET_HOLD_UPGRADE'),
+          holdUpgrade: flags.holdUpgrade ?? booleanVariable('TRIVET_HOLD_UPGRADE') ?? false,
           logOutput,
           ...(data === undefined ? {} : { data }),
         }),
@@ -223,10 +213,13 @@ function addInitCommand(program: Command): void {
   addNodeCommand(program, 'init')
     .summary('create the files for a cluster on several machines')
     .description(
-      'Creates a directory with the configuration file, a key for each node and the admin token, and prints what to copy where and how ' +
-        'to start each node. Never overwrites files. With --join it adds nodes to the files of a running cluster.',
+      'Creates a directory with the configuration file, a key for each node and the admin token, for trivet deploy or for ' +
+        'copying by hand. Never overwrites files. With --join it adds nodes to the files of a running cluster.',
     )
-    .argument('<node=machine...>', 'each node with the name or IP address of its machine')
+    .argument(
+      '<node=machine...>',
+      'each node with the name or IP address of its machine, and USER@ before it for ssh',
+    )
     .option('--directory <path>', 'output directory', './cluster')
     .option('--cluster <name>', 'the name of the cluster', 'trivet')
     .option('--http-port <port>', 'HTTP port of every node', wholeNumberParser(1, 65_535), 7001)

@@ -1,5 +1,5 @@
-// `trivet init --join`: adds nodes to the files of a cluster that is already bootstrapped. The operator
-// copies the files to the new machines.
+// `trivet init --join`: adds nodes to the files of a cluster that is already bootstrapped. `trivet deploy` or
+// the operator copies the files to the new machines.
 
 import { readFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
@@ -7,8 +7,18 @@ import { isMap, parseDocument } from 'yaml'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import { multiaddrTarget, parseAddress } from '../../node/model/addresses.ts'
 import { hasCode } from '../../store/disk/disk.ts'
+import { listInDeployFile, readDeployFile } from '../deploy/deploy-file.ts'
 import { shortPath } from '../shell.ts'
-import { certificateAdvice, copyCommandLines, nodeEntry, type PlannedNode, planNodes } from './init.ts'
+import {
+  certificateAdvice,
+  copyCommandLines,
+  deployLines,
+  keepSecretsOutOfGit,
+  type Listen,
+  nodeEntry,
+  type PlannedNode,
+  planNodes,
+} from './init.ts'
 import { writeDurably } from './new-files.ts'
 
 type JoinOptions = {
@@ -28,7 +38,7 @@ type ClusterFileNode = { readonly http?: unknown; readonly p2p?: unknown; readon
 type ClusterFileContent = {
   readonly nodes: Readonly<Record<string, ClusterFileNode>>
   readonly tls?: unknown
-  readonly listen?: { readonly p2p?: unknown }
+  readonly listen?: Listen
   readonly http?: { readonly insecureBeyondLoopback?: unknown }
 }
 
@@ -57,14 +67,21 @@ export async function joinNodes(options: JoinOptions): Promise<string> {
     ...portsOf(fileContent, options),
   })
   for (const node of plannedNodes) await refuseExistingNode(node, fileContent, directory)
+  const { nodes: listed } = await readDeployFile(directory)
+  // A new machine at the old address is reached like the old one, unless the operator names a user.
+  const destinations = plannedNodes.map(({ id, host, ssh, http }) => {
+    const isReachedAsBefore = ssh === host && fileContent.nodes[id]?.http === http
+    return { id, ssh: (isReachedAsBefore && listed.get(id)?.ssh) || ssh }
+  })
+  await keepSecretsOutOfGit(directory)
+  await listInDeployFile(directory, destinations, { readOnly: options.readOnly ?? false })
 
   const memberCommands: string[] = []
-  const listensOnWildcard = String(fileContent.listen?.p2p).startsWith('/ip4/0.0.0.0/')
   for (const node of plannedNodes) {
     const { id, http, p2p } = node
     const { peer } = await loadPeerKey(join(directory, id))
     const memberSubcommand = fileContent.nodes[id] === undefined ? 'add' : 'replace'
-    document.setIn(['nodes', id], document.createNode(nodeEntry(node, peer, listensOnWildcard)))
+    document.setIn(['nodes', id], document.createNode(nodeEntry(node, peer, fileContent.listen)))
     memberCommands.push(
       `  trivet member ${memberSubcommand} ${id}${options.readOnly ? ' --read-only' : ''} --http ${http} --p2p ${p2p} --peer ${peer}`,
     )
@@ -117,7 +134,11 @@ function nextStepsText(
   return [
     `${shortPath(join(directory, 'cluster.yml'))} has ${nodeIdsText} with a new key.`,
     ...(copyCommands.length > 0
-      ? ['', 'Copy the file and the folder of its node to each new machine:', ...copyCommands]
+      ? [
+          ...deployLines(directory),
+          'Or by hand: copy the file and the folder of its node to each new machine:',
+          ...copyCommands,
+        ]
       : []),
     ...(tls ? ['', certificateAdvice] : []),
     '',

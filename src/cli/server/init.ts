@@ -1,6 +1,7 @@
-// `trivet init`: creates the files for a cluster on several machines. The operator copies the files to the
-// machines.
+// `trivet init`: creates the files for a cluster on several machines. `trivet deploy` or the operator
+// copies them to the machines.
 
+import { existsSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, readdir, rename, rm } from 'node:fs/promises'
 import { isIPv4, isIPv6 } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -10,12 +11,13 @@ import { isLoopback, isReachableFrom, multiaddrHost } from '../../node/model/add
 import { shellWord } from '../../protocol/shell-word.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { isDisplayName, isName } from '../../store/model/names.ts'
+import { isSshDestination, listInDeployFile } from '../deploy/deploy-file.ts'
 import { adminTokenVariable, defaultHistory } from '../dev/plan.ts'
 import { shortPath } from '../shell.ts'
 import { newSecret, writeDurably } from './new-files.ts'
 
 export type InitOptions = {
-  /** The nodes, each in the form `n1=host1`. */
+  /** The nodes, each in the form `n1=host1` or `n1=user@host1`. */
   readonly nodes: readonly string[]
   readonly directory: string
   readonly cluster: string
@@ -29,12 +31,14 @@ export type InitOptions = {
 export type PlannedNode = {
   readonly id: string
   readonly host: string
+  /** The destination of ssh. */
+  readonly ssh: string
   readonly http: string
   readonly p2p: string
 }
 
 /**
- * Atomically creates a directory with `cluster.yml`, `admin.token`, and one folder per node with its key.
+ * Atomically creates a directory with `cluster.yml`, `deploy.yml`, `admin.token`, and a folder with each node's key.
  * Returns the next steps as text. Rejects with a message for the user. Never changes an existing file.
  */
 export async function init(options: InitOptions): Promise<string> {
@@ -50,6 +54,8 @@ export async function init(options: InitOptions): Promise<string> {
     for (const { id } of nodes) peerIds.push((await loadPeerKey(join(draftDirectory, id))).peer)
     await writeDurably(join(draftDirectory, 'admin.token'), `${newSecret()}\n`, 0o600)
     await writeDurably(join(draftDirectory, 'cluster.yml'), clusterFileText(nodes, peerIds, options), 0o644)
+    await listInDeployFile(draftDirectory, nodes, { bootstrap: true })
+    await keepSecretsOutOfGit(draftDirectory)
     await chmod(draftDirectory, 0o700)
     // The rename fails if the target directory is no longer empty, so no file is overwritten.
     await rename(draftDirectory, directory)
@@ -58,6 +64,12 @@ export async function init(options: InitOptions): Promise<string> {
     throw error
   }
   return nextStepsText(nodes, options)
+}
+
+/** Leaves an existing `.gitignore` alone. The folders have the nodes' keys, and in a rehearsal their data. */
+export async function keepSecretsOutOfGit(directory: string): Promise<void> {
+  const path = join(directory, '.gitignore')
+  if (!existsSync(path)) await writeDurably(path, '*.token\n*.key\n/*/\n', 0o644)
 }
 
 /** Rejects when the directory exists and is not empty. */
@@ -119,7 +131,8 @@ type PortOptions = Pick<InitOptions, 'httpPort' | 'p2pPort' | 'tls'>
 function planNode(text: string, { httpPort, p2pPort, tls }: PortOptions): PlannedNode {
   const equalsIndex = text.indexOf('=')
   const id = text.slice(0, Math.max(0, equalsIndex))
-  const host = text.slice(equalsIndex + 1)
+  const ssh = text.slice(equalsIndex + 1)
+  const host = ssh.slice(ssh.lastIndexOf('@') + 1)
   if (!isName(id)) {
     throw new Error(
       `A node must be NAME=HOST, such as n1=host1, with only lower-case ASCII letters, digits, - and _ in its name; found ${JSON.stringify(text)}.`,
@@ -132,31 +145,39 @@ function planNode(text: string, { httpPort, p2pPort, tls }: PortOptions): Planne
       `${JSON.stringify(host)} is neither a host name nor an IP address; ports are given with --http-port and --p2p-port.`,
     )
   }
+  if (!isSshDestination(ssh))
+    throw new Error(`${JSON.stringify(ssh)} is no destination of ssh: write it like ${id}=admin@${host}.`)
   const http = `${tls ? 'https' : 'http'}://${isIPv6(host) ? `[${host}]` : host}:${httpPort}`
-  return { id, host, http, p2p }
+  return { id, host, ssh, http, p2p }
+}
+
+/** The section `listen` of `cluster.yml`. */
+export type Listen = { readonly http?: unknown; readonly p2p?: unknown }
+
+/**
+ * A node that is given by name must listen on 0.0.0.0. Many systems resolve their own name to a loopback
+ * address, where other machines cannot reach the node.
+ */
+function isHostName(host: string): boolean {
+  return !isIPv4(host) && !isIPv6(host) && !isLoopback(host)
+}
+
+function wildcardAddresses({ http, p2p }: PlannedNode): Listen {
+  return { http: `0.0.0.0:${http.split(':').at(-1)}`, p2p: `/ip4/0.0.0.0/tcp/${p2p.split('/').at(-1)}` }
 }
 
 /**
- * Whether the nodes must listen on 0.0.0.0 instead of their own addresses. That is needed if a node is given
- * by host name. Many systems resolve their own name to a loopback address, where other machines cannot reach
- * the node.
+ * Returns a node's entry in `cluster.yml`. It has a `listen` of its own if the `shared` one does not fit: a
+ * name needs 0.0.0.0, and that accepts no IPv6 connections. It then repeats the rest of `shared`, which it hides.
  */
-function needsWildcardAddress(nodes: readonly PlannedNode[]): boolean {
-  return nodes.some(({ host }) => !isIPv4(host) && !isIPv6(host) && !isLoopback(host))
-}
-
-/**
- * Returns a node's entry in `cluster.yml`. If the file makes all nodes listen on 0.0.0.0 (`hasWildcard`), an
- * IPv6 node gets its own `listen` setting, because 0.0.0.0 accepts only IPv4 connections.
- */
-export function nodeEntry(
-  { id, host, http, p2p }: PlannedNode,
-  peer: string | undefined,
-  hasWildcard: boolean,
-): object {
-  const listenOverride =
-    hasWildcard && isIPv6(host) ? { listen: { http: http.replace(/^https?:\/\//, ''), p2p } } : {}
-  return { http, p2p, peer, data: `./${id}`, ...listenOverride }
+export function nodeEntry(node: PlannedNode, peer: string | undefined, shared: Listen | undefined): object {
+  const { id, host, http, p2p } = node
+  const entry = { http, p2p, peer, data: `./${id}` }
+  if (isHostName(host) && (shared?.http === undefined || shared.p2p === undefined))
+    return { ...entry, listen: { ...wildcardAddresses(node), ...shared } }
+  if (isIPv6(host) && String(shared?.p2p).startsWith('/ip4/0.0.0.0/'))
+    return { ...entry, listen: { ...shared, http: http.replace(/^https?:\/\//, ''), p2p } }
+  return entry
 }
 
 function clusterFileText(
@@ -164,17 +185,14 @@ function clusterFileText(
   peerIds: readonly string[],
   options: InitOptions,
 ): string {
-  const { cluster, httpPort, p2pPort, tls, insecureBeyondLoopback } = options
-  const nodeEntries = nodes.map((node, index) => [
-    node.id,
-    nodeEntry(node, peerIds[index], needsWildcardAddress(nodes)),
-  ])
+  const { cluster, tls, insecureBeyondLoopback } = options
+  const namedNode = nodes.find(({ host }) => isHostName(host))
+  const listen = namedNode && wildcardAddresses(namedNode)
+  const nodeEntries = nodes.map((node, index) => [node.id, nodeEntry(node, peerIds[index], listen)])
   const document = new Document({
     cluster,
     nodes: Object.fromEntries(nodeEntries),
-    ...(needsWildcardAddress(nodes)
-      ? { listen: { http: `0.0.0.0:${httpPort}`, p2p: `/ip4/0.0.0.0/tcp/${p2pPort}` } }
-      : {}),
+    ...(listen && { listen }),
     ...(tls ? { tls: { cert: './tls.crt', key: './tls.key' } } : {}),
     ...(insecureBeyondLoopback ? { http: { insecureBeyondLoopback } } : {}),
     stores: { default: { history: defaultHistory } },
@@ -195,8 +213,8 @@ function nextStepsText(nodes: readonly PlannedNode[], { directory, tls }: InitOp
     `${shortPath(directory)} has cluster.yml, admin.token and a folder with its key for each node.`,
     ...(copyCommands.length > 0
       ? [
-          '',
-          'Copy to each machine the two files and the folder of its own node, and no other folder:',
+          ...deployLines(directory),
+          'Or by hand: copy to each machine the two files and the folder of its own node, and no other folder:',
           ...copyCommands,
         ]
       : []),
@@ -207,6 +225,12 @@ function nextStepsText(nodes: readonly PlannedNode[], { directory, tls }: InitOp
     '',
     "The cluster bootstraps once all of them run. admin.token is the only copy of the admin's secret: keep it.",
   ].join('\n')
+}
+
+export function deployLines(directory: string): readonly string[] {
+  const flag =
+    resolve(directory) === resolve('cluster') ? '' : ` --directory ${shellWord(shortPath(directory))}`
+  return ['', 'This command does all the rest, over ssh:', `  trivet deploy${flag}`, '']
 }
 
 export const certificateAdvice =
@@ -223,8 +247,8 @@ export function copyCommandLines(
   const localPath = (name: string): string => shellWord(join(shortPath(directory), name))
   return nodes
     .filter(({ host }) => !isLoopback(host))
-    .map(({ id, host }) => {
-      const remoteHost = isIPv6(host) ? `[${host}]` : host
-      return `  ssh ${host} mkdir -p -m 700 trivet && scp -pr ${[...files, id].map(localPath).join(' ')} '${remoteHost}:trivet/'`
+    .map(({ id, host, ssh }) => {
+      const remoteHost = isIPv6(host) ? ssh.replace(host, `[${host}]`) : ssh
+      return `  ssh ${ssh} mkdir -p -m 700 trivet && scp -pr ${[...files, id].map(localPath).join(' ')} '${remoteHost}:trivet/'`
     })
 }

@@ -8,7 +8,7 @@ export function reloadWarnings(
   id: string,
   { started, current }: { readonly started: ClusterConfig; readonly current: ClusterConfig },
 ): string[] {
-  return changedPaths(settingsReadAtStart(started, id), settingsReadAtStart(current, id), []).map(
+  return changedPaths(settingsReadAtStart(started, id), settingsReadAtStart(current, id)).map(
     (path) => `${path} has changed in ${current.path}, but SIGHUP does not load it: restart the node`,
   )
 }
@@ -22,7 +22,8 @@ function settingsReadAtStart(config: ClusterConfig, id: string): object {
   return { ...settings, nodes: { [id]: { http, p2p, peer, data, listen: Object.fromEntries(addresses) } } }
 }
 
-function changedPaths(before: unknown, after: unknown, path: readonly string[]): string[] {
+/** The paths at which two trees of settings differ, such as `log.level`. A list counts as one setting. */
+export function changedPaths(before: unknown, after: unknown, path: readonly string[] = []): string[] {
   if (!isSection(before) || !isSection(after)) return isDeepStrictEqual(before, after) ? [] : [path.join('.')]
   return Object.keys({ ...before, ...after }).flatMap((key) =>
     changedPaths(before[key], after[key], [...path, key]),

@@ -26,7 +26,15 @@ describe('trivet init', () => {
     )
     expect({ status, stderr }).toEqual({ status: 0, stderr: '' })
     const clusterDirectory = join(cwd, 'cluster')
-    expect((await readdir(clusterDirectory)).sort()).toEqual(['admin.token', 'cluster.yml', 'n1', 'n2', 'n3'])
+    expect((await readdir(clusterDirectory)).sort()).toEqual([
+      '.gitignore',
+      'admin.token',
+      'cluster.yml',
+      'deploy.yml',
+      'n1',
+      'n2',
+      'n3',
+    ])
     expect([await modeOf(clusterDirectory), await modeOf(join(clusterDirectory, 'admin.token'))]).toEqual([
       '700',
       '600',
@@ -148,9 +156,8 @@ describe('trivet init --join', () => {
     // The command and the manual must agree on this step, because an old file can lead to a second cluster.
     expect(printed).toMatch(/copy the new cluster\.yml to the other machines/i)
     const adding = blocksOf('docs/deploying.md').filter(({ section }) => section === 'Add a machine')
-    expect(adding.map(({ text }) => text).join('')).toMatch(
-      /for host in .*\n +scp cluster\/cluster\.yml root@\$host:/,
-    )
+    expect(adding.map(({ text }) => text).join('')).toMatch(/^trivet deploy$/m)
+    expect(printed).toMatch(/^ +trivet deploy$/m)
     const replica = await trivet(['init', 'r1=10.0.0.4', '--join', '--read-only'], { cwd })
     expect(replica.stdout.toString()).toContain('trivet member add r1 --read-only --http')
   })
@@ -180,6 +187,19 @@ describe('trivet init --join', () => {
     expect(n1).toEqual(before[0])
     expect(n2).toMatchObject({ id: 'n2', http: 'https://10.0.0.9:7001' })
     expect(n2?.peer).not.toBe(before[1]?.peer)
+  })
+
+  it('lets a node that joins by name listen on all addresses, and keeps the shared Redis port', async () => {
+    const { cwd, add } = await clusterDirectory('n1=10.0.0.1')
+    await writeFile(join(cwd, 'cluster/cluster.yml'), 'listen: { redis: "0.0.0.0:6379" }\n', { flag: 'a' })
+    await add('n2=admin@kv2.test')
+    const [n1, n2] = await nodesOf(cwd)
+    expect(n1?.listen.http.host).toBe('10.0.0.1')
+    expect(n2?.listen).toEqual({
+      http: { host: '0.0.0.0', port: 7001 },
+      p2p: '/ip4/0.0.0.0/tcp/7101',
+      redis: { host: '0.0.0.0', port: 6379 },
+    })
   })
 
   it("changes no file if the new node's address or the cluster directory is invalid", async () => {

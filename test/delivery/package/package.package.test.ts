@@ -2,10 +2,10 @@
 // versions, and run.
 
 import { createHash } from 'node:crypto'
-import { mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { access, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { join, relative } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { commitAll, type Lock, readJson, root, run, works } from './package-user.ts'
 import { testKit } from './testing-kit.ts'
 
@@ -66,6 +66,24 @@ it('the package installs the tested dependency versions and no development depen
   expect(versions.filter(({ version, tested, dev }) => version !== tested || dev === true)).toEqual([])
 
   await works(folder)
+})
+
+it('the installed package builds an archive that runs a cluster, with its own Node and licences', async () => {
+  await installOnce()
+  // Outside the folder, so that the archive cannot use the installed dependencies.
+  const cwd = await mkdtemp(join(tmpdir(), 'trivet-archive-'))
+  onTestFinished(() => rm(cwd, { recursive: true, force: true }))
+  const { stdout } = await run(
+    join(folder, 'node_modules/.bin/trivet'),
+    ['archive', '--arch', process.arch],
+    { cwd },
+  )
+  await run('tar', ['-xzf', stdout.trim()], { cwd })
+  for (const file of ['node', 'LICENSE', 'LICENSE.node', 'dist/cli/LICENSES.txt'])
+    await access(join(cwd, 'trivet', file))
+  expect((await run(join(cwd, 'trivet/trivet'), ['--version'])).stdout).toMatch(/^\d+\.\d+/)
+  await rm(join(folder, 'data'), { recursive: true, force: true })
+  await works(folder, relative(folder, join(cwd, 'trivet/dist/cli/main.js')))
 })
 
 describe('the testing kit', () => testKit(installOnce))

@@ -13,6 +13,7 @@ import { afterAll, beforeAll, expect, it, type TestContext } from 'vitest'
 import { parse } from 'yaml'
 import { loadConfig } from '../../../src/node/config/config.ts'
 import { connect } from '../../../src/sdk/index.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { mainFile } from '../../support/executable.ts'
 import { examplesFor, isUnder, placeOf, textOf } from '../../support/manual-blocks.ts'
@@ -20,7 +21,7 @@ import { freePorts } from '../../support/ports.ts'
 
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../../..')
-const stoodFor = ['ssh', 'scp', 'npm', 'systemctl', 'useradd', 'chown', 'ufw', 'trivet']
+const stoodFor = ['ssh', 'sudo', 'npm', 'systemctl', 'journalctl', 'useradd', 'chown', 'sync', 'trivet']
 
 const examples = examplesFor(import.meta.filename)
 
@@ -73,6 +74,7 @@ async function shell(script: string): Promise<string> {
     HOME: folder,
     MACHINES: folder,
     PROGRAM: mainFile,
+    COMMAND_VERSION: String(commandVersion),
     HTTP_PORT: String(http),
     P2P_PORT: String(http + 1),
   }
@@ -81,9 +83,9 @@ async function shell(script: string): Promise<string> {
   return stdout
 }
 
-/** Runs commands as on a later day, for which the guide says to repeat the `export` lines of step 6 first. */
+/** Runs commands as on a later day, for which the guide says to repeat the `export` lines of step 5 first. */
 function later(script: string): Promise<string> {
-  const lines = commandsOf('6. Make the first token').match(/^export .*$/gm) ?? []
+  const lines = commandsOf('5. Make the first token').match(/^export .*$/gm) ?? []
   return shell([...lines, script].join('\n'))
 }
 
@@ -100,10 +102,9 @@ it('the Docker build context includes every script that the image build runs', a
 
 it('the deployment guide sets up a cluster with TLS, tokens, metrics and a backup from scratch', async () => {
   const steps = [...new Set(examples.map(({ section }) => section))].filter((heading) => /^\d/.test(heading))
-  expect(steps.length).toBeGreaterThan(7)
-  // Runs `trivet status` again, because on a busy machine the guide's own call may come before the first
-  // election.
-  const stdout = await shell([...steps.map(commandsOf), 'trivet status'].join('\n'))
+  // Step 3, the firewall, has no commands.
+  expect(steps.map((step) => step[0]).join('')).toBe('124567')
+  const stdout = await shell(steps.map(commandsOf).join('\n'))
   expect(stdout).toMatch(/trivet: n\d leads/)
   expect(stdout).toMatch(/^created, revision \d+$/m)
   expect(stdout).toMatch(/^trivet_ready(\{.*\})? 1$/m)
@@ -140,15 +141,28 @@ it("the manual's steps show the cluster's health, restart a node and move the le
   expect(stdout.match(/"status":"ok"/g)).toHaveLength(2)
 })
 
+it("the deployment guide's steps send a changed setting, and keep the machine's own variables", async () => {
+  const stdout = await later(`ssh 10.0.0.1 "echo OWN=info >> /var/lib/trivet/trivet.env"
+    echo 'log: { level: info }' >> cluster/cluster.yml
+    ${commandsOf('Change a setting')}
+    ssh 10.0.0.1 cat /var/lib/trivet/cluster.yml /var/lib/trivet/trivet.env`)
+  expect(stdout.match(/\] reload n\d/g)).toHaveLength(3)
+  expect(stdout).toMatch(/^log: .*^TRIVET_NODE=n1\nOWN=info\n$/ms)
+})
+
 it("the deployment guide's steps add a machine as a voter", async () => {
-  expect(await later(commandsOf('Add a machine'))).toMatch(/^n4 is a voter$/m)
+  expect(await later(`${commandsOf('Add a machine')}\ntrivet member list`)).toMatch(/^n4 .* voter /m)
+  // With an outdated file, a node that loses its data could bootstrap a second cluster.
+  expect(await later('ssh 10.0.0.1 cat /var/lib/trivet/cluster.yml')).toContain('n4:')
   expect(await later('trivet get greeting --endpoint https://10.0.0.4:7001')).toBe('hello')
 })
 
 it("the manual's steps replace a machine whose disk was emptied", async () => {
   await later('ssh root@10.0.0.2 "systemctl kill --signal=KILL trivet; rm -r /var/lib/trivet"')
   const commands = take('docs/recovery.md', 'Replace a machine')
-  expect(await later(commands.join('\n'))).toMatch(/^n2 is a voter$/m)
+  expect(await later([...commands, 'trivet member list'].join('\n'))).toMatch(
+    /replace the member n2.*^n2 +\w+ +voter /ms,
+  )
   expect(await later('trivet get greeting --endpoint https://10.0.0.2:7001')).toBe('hello')
 })
 
@@ -188,7 +202,7 @@ it("the deployment guide's steps renew the certificates while a client writes, w
       writes++
     }
   })()
-  expect(await later(commandsOf('Renew the certificates'))).toMatch(/^notAfter=/m)
+  expect(await later(commandsOf('Renew the certificates'))).toMatch(/reload n1 .*: certificate$/m)
   await eventually('every node to serve its new certificate', async () => {
     const { certificates } = await seen()
     return certificates.every((one, at) => one !== before.certificates[at]) ? true : undefined
@@ -205,7 +219,7 @@ it("the deployment guide's steps renew the certificates while a client writes, w
 
 it("the manual's steps upgrade the nodes one by one with --hold-upgrade, and then remove the flag", async () => {
   const stdout = await later(take('docs/upgrading.md', 'Upgrade with systemd').join('\n'))
-  expect(stdout.match(/"status":"ok"/g)).toHaveLength(6)
+  expect(stdout.match(/\] restart n\d/g)).toHaveLength(8)
   // This cluster already has the newest command version, so the flag shows only in the first status.
   expect(stdout.match(/--hold-upgrade on/g)).toHaveLength(1)
 })
@@ -221,7 +235,7 @@ it("the manual's steps restore a volume snapshot under the systemd service", asy
 
 it('Prometheus, if installed, fires an alert for a dead node and resolves it when the node returns', async (context) => {
   await needed(context, 'prometheus', '--version')
-  const job = textOf('docs/deploying.md', '7. Set the first alert', 'yaml')
+  const job = textOf('docs/deploying.md', '6. Set the first alert', 'yaml')
   const alerts = await readFile(join(root, 'deploy/alerts.yml'), 'utf8')
   await writeFile(join(work, 'prometheus.yml'), onLoopback(job).replaceAll('15s', '1s'))
   // Shortens the alerts' waiting times. `fixtures/alerts.yml` tests the real ones.
@@ -285,13 +299,14 @@ it("the guide's single production node keeps its keys through a crash", async ()
     'mkdir ~/single && cd ~/single',
     commandsOf('1. Install'),
     commandsOf('Run one node in production'),
+    'export TRIVET_ENDPOINTS=https://10.0.0.1:7001 TRIVET_CA=ca.crt TRIVET_TOKEN=$(cat cluster/admin.token)',
     'trivet set greeting alone',
     'ssh root@10.0.0.1 "systemctl kill --signal=KILL trivet; systemctl start trivet"',
     'trivet get greeting --timeout 60s',
     'ssh root@10.0.0.1 systemctl disable --now trivet',
   ]
   const stdout = await shell(script.join('\n').replaceAll('10.0.0.1', '10.0.0.5'))
-  expect(stdout).toContain('trivet: n1 leads')
+  expect(stdout).toContain('n1 leads')
   expect(stdout).toMatch(/^alone$/m)
 })
 

@@ -5,9 +5,17 @@
 set -euo pipefail
 
 # Maps the absolute paths of a machine into its directory.
-there() { sed "s#/\(var/lib\|etc/systemd\|tmp\)/#$MACHINES/$1/\1/#g"; }
+there() { sed -u "s#/\(var/lib/\|etc/systemd/\|tmp/snapshot\|opt/trivet$\|run/trivet\|usr/local/bin/trivet\)#$MACHINES/$1/\1#g"; }
 
-prepare() { mkdir -p "$MACHINES/$1"/{var/lib,etc/systemd/system,tmp}; }
+prepare() { mkdir -p "$MACHINES/$1"/{var/lib,etc/systemd/system,tmp,run}; }
+
+# An archive without Node and dependencies, because the service runs $PROGRAM.
+pack() {
+  mkdir -p "$MACHINES/archive/trivet" && cd "$MACHINES/archive"
+  echo "{ \"id\": \"test\", \"version\": \"$(trivet --version)\", \"commandVersion\": $COMMAND_VERSION, \"arch\": \"$(node -p process.arch)\" }" > trivet/release.json
+  echo '#!/bin/sh' > trivet/trivet && chmod +x trivet/trivet
+  tar -czf ../archive.tar.gz trivet
+}
 
 unit() { sed -n "s/^$1=//p" "$MACHINE/etc/systemd/system/trivet.service" | there "$(basename "$MACHINE")"; }
 
@@ -20,7 +28,7 @@ start() {
   source "$(unit EnvironmentFile)"
   set +a
   # Enables client threads, as on a machine with more cores.
-  $(unit ExecStart) --threads "${TRIVET_TEST_THREADS:-2}" > "$MACHINE/output" 2>&1 < /dev/null &
+  $(unit ExecStart) --threads "${TRIVET_TEST_THREADS:-2}" > "$MACHINE/output" 2>&1 < /dev/null 9>&- &
   echo $! > "$MACHINE/pid"
 }
 
@@ -33,28 +41,31 @@ stop() {
 
 case "$(basename "$0") ${1:-}" in
   ssh\ *)
-    host=${1#root@}
+    while [[ $1 == -* || $1 == *=* ]]; do shift; done
+    host=${1#*@}
     shift
     prepare "$host"
-    MACHINE="$MACHINES/$host" exec bash -c "$(printf '%s' "$*" | there "$host")"
+    export MACHINE="$MACHINES/$host"
+    # `trivet deploy` sends its commands to a shell's standard input.
+    [[ $* != *"exec sh'" ]] || exec < <(there "$host")
+    exec bash -c "$(printf '%s' "$*" | there "$host")"
     ;;
-  scp\ *)
-    target=${!#}
-    host=${target%%:*}
-    host=${host#root@}
-    prepare "$host"
-    [ "$1" != -pr ] || shift
-    cp -pr "${@:1:$#-1}" "$(printf '%s' "${target#*:}" | there "$host")"
-    ;;
-  'npm pack') touch trivet-0.6.0.tgz ;;
+  'sudo -n') exec "${@:2}" ;;
+  sudo\ *) exec "$@" ;;
+  'npm pack') touch trivet-0.6.0.tgz && pack ;;
   'npm install') [ -e "${!#}" ] ;;
-  'systemctl start') start ;;
+  'systemctl start') [ "$2" != trivet ] || start ;;
+  'systemctl show') ! kill -0 "$(cat "$MACHINE/pid")" || printf 'ActiveState=active\nInvocationID=%s\n' "$(cat "$MACHINE/pid")" ;;
+  'systemctl reload') kill -HUP "$(cat "$MACHINE/pid")" ;;
+  'systemctl is-enabled' | 'systemctl daemon-reload' | 'systemctl reset-failed') ;;
+  journalctl\ *) tail "$MACHINE/output" ;;
   'systemctl restart') stop TERM && start ;;
   'systemctl kill') stop KILL ;;
   'systemctl disable') [ "$2" != --now ] || stop TERM ;;
   'systemctl enable') [ "$2 ${3:-}" != '--now trivet' ] || start ;;
-  'useradd --system' | 'ufw allow' | 'chown -R') ;;
+  'useradd --system' | 'chown -h' | sync\ *) ;;
   'trivet init') exec node "$PROGRAM" "$@" --http-port "$HTTP_PORT" --p2p-port "$P2P_PORT" ;;
+  'trivet deploy') exec node "$PROGRAM" "$@" --package "$MACHINES/archive.tar.gz" ;;
   trivet\ *) exec node "$PROGRAM" "$@" ;;
   *) echo "nothing stands for: $(basename "$0") $*" >&2 && exit 1 ;;
 esac

@@ -1,0 +1,100 @@
+// Reads certificates as the plan needs them, and has `deploy/certificates.sh` make new ones.
+
+import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { certificateNameWarning } from '../../service/listening.ts'
+import { readIfExists } from '../input.ts'
+import { shortPath } from '../shell.ts'
+import { packageDirectory, runLocally } from './local.ts'
+
+/** A certificate with its chain, and its private key, in PEM. */
+export type KeyPair = { readonly cert: string; readonly key: string }
+
+/** The operator's CA. */
+export type Authority = {
+  /** Where `ca.crt`, `ca.key` and `tls` are, or will be. */
+  readonly directory: string
+  /** The text of `ca.crt`, which may hold several CAs. */
+  readonly cert: string | undefined
+  readonly hasKey: boolean
+}
+
+export type CertificateFacts = {
+  readonly text: string
+  /** In milliseconds since the epoch. */
+  readonly validFrom: number
+  readonly validTo: number
+  /** Whether it is for the host by which clients call the node. */
+  readonly fitsAddress: boolean
+  /** Whether a CA in `ca.crt` has signed it. */
+  readonly isFromOwnCa: boolean
+}
+
+export async function readAuthority(directory: string): Promise<Authority> {
+  const path = join(directory, 'ca.crt')
+  const cert = await readIfExists(path)
+  if (cert !== undefined && certificatesIn(cert).length === 0)
+    throw new Error(`${shortPath(path)} must contain valid PEM certificates.`)
+  return { directory, cert, hasKey: existsSync(join(directory, 'ca.key')) }
+}
+
+/** Reads `tls.crt` and `tls.key`. Returns undefined if both are missing, and rejects if they are no pair. */
+export async function readKeyPair(directory: string): Promise<KeyPair | undefined> {
+  const [cert, key] = await Promise.all(
+    ['tls.crt', 'tls.key'].map((name) => readIfExists(join(directory, name))),
+  )
+  if (cert === undefined && key === undefined) return undefined
+  if (cert !== undefined && key !== undefined && isPair({ cert, key })) return { cert, key }
+  throw new Error(
+    `${shortPath(directory)} must have a certificate in tls.crt and its unencrypted key in tls.key, both in PEM: correct them, or remove the folder.`,
+  )
+}
+
+/** Returns undefined if the text is no certificate. `url` is the node's address for clients. */
+export function describeCertificate(
+  text: string | undefined,
+  { url, authority }: { readonly url: string; readonly authority: Authority },
+): CertificateFacts | undefined {
+  const [certificate] = certificatesIn(text ?? '')
+  if (text === undefined || certificate === undefined) return undefined
+  return {
+    text,
+    validFrom: Date.parse(certificate.validFrom),
+    validTo: Date.parse(certificate.validTo),
+    fitsAddress: certificateNameWarning(certificate.raw, url) === undefined,
+    isFromOwnCa: certificatesIn(authority.cert ?? '').some((ca) => certificate.verify(ca.publicKey)),
+  }
+}
+
+/** Makes the CA too if there is none. The node's key lies only in `scratch`. */
+export async function makeCertificate(
+  { id, http }: { readonly id: string; readonly http: string },
+  { authority, scratch }: { readonly authority: Authority; readonly scratch: string },
+): Promise<KeyPair | undefined> {
+  const host = new URL(http).hostname.replace(/^\[|\]$/g, '')
+  const output = join(scratch, 'tls')
+  await runLocally('sh', [join(packageDirectory(), 'deploy/certificates.sh'), `${id}=${host}`], {
+    cwd: authority.directory,
+    env: { CERTIFICATES_DIRECTORY: output },
+  })
+  return readKeyPair(join(output, id))
+}
+
+/** Empty if any of them is broken. */
+function certificatesIn(text: string): X509Certificate[] {
+  const blocks = text.match(/-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----/gs) ?? []
+  try {
+    return blocks.map((block) => new X509Certificate(block))
+  } catch {
+    return []
+  }
+}
+
+function isPair({ cert, key }: KeyPair): boolean {
+  try {
+    return new X509Certificate(cert).checkPrivateKey(createPrivateKey(key))
+  } catch {
+    return false
+  }
+}

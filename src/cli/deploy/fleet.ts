@@ -1,0 +1,139 @@
+// The machines of one run: their locked shells, and waiting for their nodes.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Directory } from './directory.ts'
+import { gatherFacts, type Machine } from './facts.ts'
+import {
+  callNode,
+  type NodeHealth,
+  probe,
+  type Request,
+  restartObstacle,
+  type Survey,
+  servingCluster,
+} from './health.ts'
+import { Shell } from './ssh.ts'
+
+const pollMs = 500
+
+/** Longer than an election and an ordinary start, so that neither is taken for an outage. */
+const settleMs = 10_000
+
+export class Fleet implements Disposable {
+  readonly #directory: Directory
+  readonly #timeoutMs: number
+  readonly #shells = new Map<string, Shell>()
+  #machines: readonly Machine[] = []
+
+  /** `timeoutMs` limits each wait. */
+  constructor(directory: Directory, timeoutMs: number) {
+    this.#directory = directory
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** Locks all machines, and returns their facts. */
+  async connect(): Promise<readonly Machine[]> {
+    const { nodes } = this.#directory
+    // One at a time, because ssh may ask questions. With a fixed order, one of two runs gets all locks.
+    for (const node of nodes.toSorted((a, b) => (a.id < b.id ? -1 : 1))) await this.shellOf(node).lock()
+    this.#machines = await Promise.all(
+      nodes.map((node) => gatherFacts(this.shellOf(node), node, this.#directory)),
+    )
+    return this.#machines
+  }
+
+  shellOf(node: Pick<Machine, 'id' | 'ssh'>): Shell {
+    const shell = this.#shells.get(node.id) ?? new Shell(node)
+    this.#shells.set(node.id, shell)
+    return shell
+  }
+
+  /** Gives the running nodes some time to be ready and healthy, and then returns how they are. */
+  async settledSurvey(): Promise<Survey> {
+    for (const deadline = performance.now() + settleMs; ; await sleep(pollMs)) {
+      const survey = await this.#survey(this.#machines)
+      const cluster = servingCluster(survey)
+      const isSettled = ([id, { invocation, state }]: [string, NodeHealth]) => {
+        const member = cluster?.members.find((one) => one.id === id)
+        return invocation === undefined
+          ? member?.healthy !== true
+          : state === 'ready' && member?.healthy !== false
+      }
+      if ([...survey].every(isSettled) || performance.now() > deadline) return survey
+    }
+  }
+
+  /** `wasServing` is false if the run began without a leader. An outage cannot get worse. */
+  async untilSafeToRestart({ id }: Machine, { wasServing }: { readonly wasServing: boolean }): Promise<void> {
+    for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
+      const survey = await this.#survey(this.#machines)
+      const obstacle = restartObstacle(id, survey)
+      if (obstacle === undefined || survey.get(id)?.invocation === undefined) return
+      if (!wasServing && servingCluster(survey) === undefined) return
+      if (performance.now() > deadline) throw new Error(`${id} is not restarted: ${obstacle}.`)
+    }
+  }
+
+  /** Rejects with a node's log as soon as its process ends, or when the time is over. */
+  async until(goal: 'listening' | 'ready', machines: readonly Machine[]): Promise<void> {
+    let first: Survey | undefined
+    for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
+      const survey = await this.#survey(machines)
+      first ??= survey
+      for (const machine of machines) {
+        const invocation = survey.get(machine.id)?.invocation
+        if (invocation === undefined || invocation !== first.get(machine.id)?.invocation)
+          throw await this.#withLog(machine, `${machine.id} has stopped with an error.`)
+      }
+      const late = machines.filter(({ id }) => !this.#hasReached(goal, survey.get(id)))
+      if (late[0] === undefined) return
+      if (performance.now() < deadline) continue
+      const lines = late.map(
+        ({ id }) => `${id} is not ${goal} after ${this.#timeoutMs / 1000} s. ${survey.get(id)?.reason}`,
+      )
+      const ports = this.#machines.map(({ wanted }) => wanted.own.p2p).join(', ')
+      const advice = `The machines must reach each other at ${ports}. A node with much data may need a longer --timeout.`
+      throw await this.#withLog(late[0], [...lines, advice].join('\n'))
+    }
+  }
+
+  /** Sends an admin's request to a ready node, and returns the body. Tries again while it had no effect. */
+  async administer(request: Request): Promise<ReturnType<typeof JSON.parse>> {
+    const token = this.#directory.adminToken
+    for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
+      const survey = await this.#survey(this.#machines)
+      const machine = this.#machines.find(({ id }) => survey.get(id)?.state === 'ready')
+      const setup = machine && survey.get(machine.id)?.setup
+      const [response] = setup ? await callNode(this.shellOf(machine), setup, [{ ...request, token }]) : []
+      const { status = 503, body } = response ?? {}
+      if (status >= 200 && status < 300) return body
+      if (status !== 503 || performance.now() > deadline)
+        throw new Error(`The request to ${request.path} failed: ${body?.detail ?? 'no node is ready'}`)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    for (const shell of this.#shells.values()) shell[Symbol.dispose]()
+  }
+
+  /** A node gives its view only while it serves the certificate in its file, so this also awaits a reload. */
+  #hasReached(goal: 'listening' | 'ready', health: NodeHealth | undefined): boolean {
+    if (goal === 'listening') return health?.state !== 'silent'
+    return (
+      health?.state === 'ready' && (health.view !== undefined || this.#directory.adminToken === undefined)
+    )
+  }
+
+  async #survey(machines: readonly Machine[]): Promise<Survey> {
+    const entryOf = async (machine: Machine) =>
+      [machine.id, await probe(this.shellOf(machine), machine, this.#directory.adminToken)] as const
+    return new Map(await Promise.all(machines.map(entryOf)))
+  }
+
+  async #withLog(machine: Machine, message: string): Promise<Error> {
+    const log = await this.shellOf(machine).run(['show_log', 'trivet'])
+    return new Error(
+      `${message}\nThe log of ${machine.id} on ${machine.ssh} ends with:\n${log.replace(/^/gm, '  ')}`,
+    )
+  }
+}

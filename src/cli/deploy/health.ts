@@ -1,0 +1,106 @@
+// Asks the nodes how they are, and decides whether one of them may be restarted.
+
+import type { ClusterDescription } from '../../protocol/cluster.ts'
+import { joinNames } from '../../protocol/diagnosis.ts'
+import { type Machine, type NodeSetup, parseVariables } from './facts.ts'
+import { shippedFile } from './local.ts'
+import { base64, type Shell } from './ssh.ts'
+
+export type NodeHealth = {
+  /** systemd's id for this start of the service. Undefined while it is stopped, or between two crashes. */
+  readonly invocation: string | undefined
+  readonly state: 'silent' | 'not-ready' | 'ready'
+  /** Why the node is not ready, or gave no `view`. */
+  readonly reason?: string | undefined
+  /** The configuration by which the node has answered. */
+  readonly setup?: NodeSetup
+  readonly view?: ClusterDescription | undefined
+}
+
+/** The health of each node of this run, by its id. */
+export type Survey = ReadonlyMap<string, NodeHealth>
+
+export type Request = {
+  readonly method?: string
+  readonly path: string
+  readonly token?: string | undefined
+  readonly body?: object
+}
+
+/** The status is 0 if there was no response. `body.detail` explains any failure. */
+type Response = { readonly status: number; readonly body: ReturnType<typeof JSON.parse> }
+
+const loopbackOfWildcard: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' }
+
+/** Sends requests from a machine to its own node. */
+export async function callNode(
+  shell: Shell,
+  { config, own }: NodeSetup,
+  requests: readonly Request[],
+): Promise<Response[]> {
+  const { host, port } = own.listen.http
+  const args = JSON.stringify([{ host: loopbackOfWildcard[host] ?? host, port }, requests])
+  const program = `${shippedFile('remote/request.js')}\nawait printResponses(...${args})`
+  const output = await shell.run(['run_javascript', base64(program), config.tls?.cert ?? ''])
+  const responses: { status: number; body: string }[] = JSON.parse(output)
+  return responses.map(({ status, body }) => ({
+    status,
+    body: body.startsWith('{') ? JSON.parse(body) : { detail: body.slice(0, 200) },
+  }))
+}
+
+export async function probe(shell: Shell, machine: Machine, token: string | undefined): Promise<NodeHealth> {
+  const service = parseVariables(await shell.run(['describe_service']))
+  if (!/^(active|reloading)$/.test(service['ActiveState'] ?? ''))
+    return { invocation: undefined, state: 'silent' }
+  const invocation = service['InvocationID']
+  const requests = [{ path: '/readyz' }, { path: '/v1/cluster', token }]
+  let reason: string | undefined
+  // Until its restart, the node listens where the machine's file says.
+  for (const setup of [machine.wanted, ...(listensElsewhere(machine) ? [machine.present] : [])]) {
+    const [readiness, cluster] = await callNode(shell, setup, requests)
+    reason = readiness?.body.detail ?? cluster?.body.detail
+    if (readiness === undefined || readiness.status === 0) continue
+    const state = readiness.status === 200 ? 'ready' : 'not-ready'
+    const view = cluster?.status === 200 ? cluster.body : undefined
+    return { invocation, state, reason, setup, view }
+  }
+  return { invocation, state: 'silent', reason }
+}
+
+function listensElsewhere(machine: Machine): machine is Machine & { readonly present: NodeSetup } {
+  const placeOf = ({ own, config }: NodeSetup) => JSON.stringify([own.listen.http, config.tls])
+  return machine.present !== undefined && placeOf(machine.present) !== placeOf(machine.wanted)
+}
+
+/** The cluster as its leader sees it, or else as another ready node does. Undefined if it does not serve. */
+export function servingCluster(survey: Survey): ClusterDescription | undefined {
+  const viewOf = (health: NodeHealth | undefined) => (health?.state === 'ready' ? health.view : undefined)
+  const views = [...survey.values()].flatMap((health) => viewOf(health) ?? [])
+  const [latest] = views.sort((a, b) => b.term - a.term)
+  return viewOf(survey.get(latest?.leader ?? '')) ?? latest
+}
+
+/** With one or two voters, a quorum needs them all. */
+export function needsEveryVoter({ members }: ClusterDescription): boolean {
+  return members.filter(({ voter }) => voter).length <= 2
+}
+
+/** Says why the cluster cannot do without this node now. Undefined if it can, or if it never could. */
+export function restartObstacle(id: string, survey: Survey): string | undefined {
+  const cluster = servingCluster(survey)
+  if (cluster === undefined) return 'no node reports a leader'
+  const voters = cluster.members.filter(({ voter }) => voter)
+  const own = voters.find((member) => member.id === id)
+  const isAbsent = own?.role === 'unknown' && survey.get(id)?.state !== 'ready'
+  if (own === undefined || isAbsent) return undefined
+  const others = voters.filter((member) => member !== own)
+  const unwell = others.filter(
+    (member) =>
+      !member.healthy || member.admitted === false || (survey.get(member.id)?.state ?? 'ready') !== 'ready',
+  )
+  const quorum = Math.floor(voters.length / 2) + 1
+  if (others.length - unwell.length >= Math.min(quorum, others.length)) return undefined
+  const names = unwell.map(({ id, alarms }) => (alarms.length > 0 ? `${id} (${alarms.join('; ')})` : id))
+  return `the others have no healthy quorum, because ${joinNames(names)} ${names.length > 1 ? 'are' : 'is'} not well`
+}

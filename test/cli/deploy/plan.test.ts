@@ -1,0 +1,253 @@
+// The plan of `trivet deploy`. `npm run test:machines` carries plans out.
+
+import { describe, expect, it } from 'vitest'
+import { changesOf } from '../../../src/cli/deploy/changes.ts'
+import { restartObstacle } from '../../../src/cli/deploy/health.ts'
+import { plan } from '../../../src/cli/deploy/plan.ts'
+import { stamped } from '../../../src/cli/deploy/sent-files.ts'
+import { stepText } from '../../../src/cli/deploy/step-text.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import {
+  absent,
+  certificate,
+  configOf,
+  type Differences,
+  dayMs,
+  empty,
+  key,
+  situationWith,
+  stopped,
+} from './situations.ts'
+
+function linesOf(differences: Differences): string[] {
+  const situation = situationWith(differences)
+  const { refusals, steps, notes } = plan(situation)
+  expect(refusals).toEqual([])
+  return [...steps.map((step) => stepText(step, situation)), ...notes]
+}
+
+const rolling = (verb: string, what: string, order = [2, 3, 1]) =>
+  order.flatMap((n) => [`${verb} n${n} on m${n}: ${what}`, `wait until n${n} is ready`])
+
+const noCa = { directory: '.', cert: undefined, hasKey: false }
+const lostDisks = { machines: { all: { ...empty, key } }, health: { all: stopped } }
+const firstRun = { ...lostDisks, directory: { bootstrap: true, authority: noCa } }
+const newVersion = { release: { version: '1.1.0', ids: { x64: 'next' } } }
+const oldVersion = { release: { version: '0.9.0', commandVersion: commandVersion - 1, ids: { x64: 'last' } } }
+const goingBack = { ...oldVersion, upgrade: { commandVersion: commandVersion - 1, wayBack: 'open' } } as const
+const fourthNode = { nodes: 4, memberCount: 3, machines: { n4: { ...empty, key } }, health: { n4: stopped } }
+const newMachine = { machines: { n2: { ...empty, key } }, health: { n2: stopped } }
+const editedConfig = { machines: { n2: { configText: `${stamped(configOf(3))}threads: 4\n` } } }
+const heldNote = expect.stringMatching(/^Upgrades are held/)
+
+describe('the plan', () => {
+  it('is empty if the machines match', () => expect(linesOf({})).toEqual([]))
+
+  it('starts a new cluster together, and removes its secrets only once it serves', () => {
+    expect(linesOf({ ...firstRun, wishes: { backup: 'n2' } })).toEqual([
+      'make a CA, and a certificate for n1, n2 and n3',
+      'upload Trivet 1.0.0 to n1, n2 and n3',
+      ...[1, 2, 3].map(
+        (n) => `start n${n} on m${n}: Trivet 1.0.0, service, peer key, certificate, cluster.yml`,
+      ),
+      'wait until n1, n2 and n3 are ready',
+      'turn off bootstrap in deploy.yml',
+      "remove the admin's secret from n1, n2 and n3",
+      "remove this computer's copy of the peer key of n1, n2 and n3",
+      'set up the daily backup on n2, and take the first',
+    ])
+  })
+
+  it("sends the admin's secret only for a bootstrap", () => {
+    const receivers = (differences: Differences) => {
+      const situation = situationWith(differences)
+      return situation.machines.filter((machine) => changesOf(machine, situation).secret).length
+    }
+    expect([firstRun, fourthNode, { ...fourthNode, directory: { bootstrap: true } }].map(receivers)).toEqual([
+      3, 0, 0,
+    ])
+  })
+
+  it('restarts one node at a time, the leader last', () => {
+    expect(linesOf({ settings: 'threads: 2' })).toEqual(rolling('restart', 'cluster.yml (threads)'))
+  })
+
+  it('reloads for a log level, and only sends a comment', () => {
+    expect(linesOf({ settings: 'log: { level: warn }' })).toEqual(rolling('reload', 'cluster.yml (log)'))
+    expect(linesOf({ settings: '# note' })).toEqual(
+      [2, 3, 1].map((n) => `update n${n} on m${n}: cluster.yml`),
+    )
+  })
+
+  it('starts a node that is down before it restarts another', () => {
+    expect(linesOf({ settings: 'threads: 2', health: { n3: stopped }, members: { n3: absent } })).toEqual([
+      ...rolling('start', 'cluster.yml (threads)', [3]),
+      ...rolling('restart', 'cluster.yml (threads)', [2, 1]),
+    ])
+  })
+
+  it('only waits for a node that is catching up', () => {
+    expect(linesOf({ health: { n3: { state: 'not-ready' } } })).toEqual(['wait until n3 is ready'])
+  })
+
+  it('makes up for a restart that an earlier run did not get to', () => {
+    expect(linesOf({ machines: { n2: { isRestartDue: true } } })).toEqual([
+      'restart n2 on m2',
+      'wait until n2 is ready',
+    ])
+  })
+
+  it.each([1, 2])('names the outage of a cluster of %i', (nodes) => {
+    expect(
+      linesOf({ nodes, settings: 'threads: 2' }).filter((line) => line.startsWith('Outage')),
+    ).toHaveLength(nodes)
+  })
+
+  it('adds a node without restarting the others', () => {
+    expect(linesOf(fourthNode).slice(3, -1)).toEqual([
+      'wait until n4 is listening',
+      'add n4 as a voter',
+      'wait until n4 is ready',
+      ...[2, 3, 1].map((n) => `update n${n} on m${n}: cluster.yml (nodes.n4)`),
+    ])
+  })
+
+  it('replaces a member that is down', () => {
+    expect(linesOf({ ...newMachine, members: { n2: { ...absent, peer: 'old' } } })).toContain(
+      'replace the member n2 by the new node',
+    )
+  })
+
+  it('leaves members and keys to the caller of install.sh', () => {
+    expect(linesOf({ ...fourthNode, only: ['n4'], wishes: { installOnly: true } }).slice(3)).toEqual([
+      'wait until n4 is listening',
+    ])
+  })
+
+  it('holds a new version, unless it is to finish', () => {
+    expect(linesOf(newVersion).slice(1)).toEqual([...rolling('restart', 'Trivet 1.1.0, hold'), heldNote])
+    expect(linesOf({ ...newVersion, wishes: { hold: false } }).slice(1)).toEqual(
+      rolling('restart', 'Trivet 1.1.0'),
+    )
+  })
+
+  it('spreads a hold that one machine has, and ends it only when asked', () => {
+    const machines = { n2: { variables: { TRIVET_NODE: 'n2', TRIVET_HOLD_UPGRADE: 'true' } } }
+    expect(linesOf({ machines })).toEqual([...rolling('restart', 'hold', [3, 1]), heldNote])
+    expect(linesOf({ machines, wishes: { hold: false } })).toEqual(rolling('restart', 'end of the hold', [2]))
+  })
+
+  it('goes back while the way is open', () => {
+    expect(linesOf({ ...goingBack, wishes: { package: 'old.tgz' } })).toContain(
+      'upload Trivet 0.9.0 to n1, n2 and n3',
+    )
+  })
+
+  it('renews a certificate of its own CA in the last 30 days, and only warns of another', () => {
+    const withDays = (days: number, isFromOwnCa = true) =>
+      linesOf({
+        machines: { n2: { presentCertificate: { ...certificate, validTo: days * dayMs, isFromOwnCa } } },
+      })
+    expect(withDays(31)).toEqual([])
+    expect(withDays(29)).toEqual(['make a certificate for n2', ...rolling('reload', 'certificate', [2])])
+    expect(withDays(29, false)).toEqual([expect.stringContaining('expires on 1970-01-30')])
+  })
+
+  it('sends a supplied certificate, unless the machine has a later one', () => {
+    const from = (validFrom: number) =>
+      linesOf({ machines: { n2: { suppliedCertificate: { ...certificate, text: 'two', validFrom } } } })
+    expect(from(0)).toEqual(rolling('reload', 'certificate', [2]))
+    expect(from(-2 * dayMs)).toEqual([expect.stringContaining('tls/n2 is not sent')])
+  })
+
+  it('accepts an edit on a machine that the operator has taken over, or overwrites it when asked', () => {
+    expect(linesOf({ ...editedConfig, settings: 'threads: 4' })).toContain('restart n2 on m2: cluster.yml')
+    expect(linesOf({ ...editedConfig, wishes: { overwrite: true } }).at(-1)).toContain('kept as')
+  })
+})
+
+it.each<[string, Differences, RegExp]>([
+  ["another cluster's key", { machines: { n2: { peer: 'other', key } } }, /^m2 has the key of peer other/],
+  ["another node's machine", { machines: { n2: { variables: { TRIVET_NODE: 'n7' } } } }, /node n7/],
+  ['data without its key', { machines: { n2: { peer: undefined, key } } }, /lost its peer.key/],
+  [
+    'a changed data directory',
+    { machines: { n2: { ...empty, keyPaths: ['old/peer.key'] } } },
+    /old\/peer.key/,
+  ],
+  ['lost disks', lostDisks, /^No machine has the data/],
+  [
+    'lost disks and no deploy.yml',
+    { ...lostDisks, directory: { bootstrap: undefined } },
+    /^No machine has the data/,
+  ],
+  ['one lost disk', { ...newMachine, members: { n2: absent } }, /mount its disk/],
+  ['a part of a new cluster', { ...firstRun, only: ['n1'] }, /all its nodes/],
+  [
+    'the replacement of a running member',
+    { ...newMachine, members: { n2: { peer: 'old' } } },
+    /runs on another machine/,
+  ],
+  ['a member that the file lacks', { memberCount: 4 }, /^n4 is a member/],
+  ['a removed member', { nodes: 4, memberCount: 3 }, /^n4 is not a member/],
+  ['a refused token', { health: { all: { view: undefined } } }, /admin.token/],
+  ['a closed way back', { ...oldVersion, wishes: { package: 'old.tgz' } }, /is closed/],
+  ['an older command', goingBack, /give --package/],
+  [
+    'going back without the hold',
+    { ...goingBack, wishes: { package: 'old.tgz', hold: false } },
+    /go back first/,
+  ],
+  ['another processor', { machines: { n2: { arch: undefined } } }, /x64 or arm64/],
+  [
+    'an address of another machine',
+    { machines: { n2: { addresses: ['10.0.0.9'] } } },
+    /not have that address/,
+  ],
+  [
+    'a full disk',
+    { ...newVersion, machines: { n2: { freeBytes: { releases: 299e6, data: 1e9 } } } },
+    /299 MB/,
+  ],
+  ['a disabled service', { machines: { n2: { isDisabled: true } }, health: { n2: stopped } }, /disabled/],
+  ['an edited cluster.yml', editedConfig, /differs from yours in threads:/],
+  [
+    'a differing file from install.sh',
+    { machines: { n2: { configText: `${configOf(3)}threads: 4` } } },
+    /in threads:/,
+  ],
+  ['an edited unit', { machines: { n2: { unitText: '[Service]\nNice=5\n' } } }, /systemctl edit/],
+  ['a lost CA', { ...fourthNode, directory: { authority: noCa } }, /put ca.crt and ca.key back/],
+  [
+    'another CA',
+    {
+      wishes: { renewCertificates: true },
+      machines: { all: { presentCertificate: { ...certificate, isFromOwnCa: false } } },
+    },
+    /not from the CA/,
+  ],
+  [
+    'a restart without a quorum',
+    { settings: 'threads: 2', only: ['n2'], members: { n3: absent } },
+    /n3 is not well/,
+  ],
+])('the plan refuses %s', (_name, differences, reason) => {
+  expect(plan(situationWith(differences))).toEqual({
+    refusals: [expect.stringMatching(reason)],
+    steps: [],
+    notes: [],
+  })
+})
+
+it.each<[string, Differences, boolean]>([
+  ['one of five is down', { nodes: 5, members: { n3: absent } }, true],
+  ['two of five are down', { nodes: 5, members: { n3: absent, n4: absent } }, false],
+  ['one of four is down', { nodes: 4, members: { n3: absent } }, false],
+  ['a learner stands in for a voter', { nodes: 4, members: { n3: absent, n4: { voter: false } } }, false],
+  ['another is not admitted', { members: { n3: { admitted: false } } }, false],
+  ['another is not ready', { health: { n3: { state: 'not-ready' } } }, false],
+  ['it is a read replica', { nodes: 4, members: { n2: { voter: false }, n3: absent } }, true],
+  ['there is an election', { health: { all: { state: 'not-ready' } } }, false],
+])('decides whether a node may restart while %s', (_name, differences, mayRestart) => {
+  expect(restartObstacle('n2', situationWith(differences).survey) === undefined).toBe(mayRestart)
+})
