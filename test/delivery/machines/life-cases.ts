@@ -1,0 +1,130 @@
+// The life of a cluster: its first day, changes, upgrades and its end.
+
+import assert from 'node:assert/strict'
+import {
+  besideWriter,
+  deploy,
+  fails,
+  installRelease,
+  logIn,
+  manual,
+  prepareCloud,
+  run,
+  untilReady,
+  withoutRestart,
+} from './operator.ts'
+
+const healthy = /Healthy members: (\d) of \1/
+
+/** Runs commands of the manual, with the archive that is already built. */
+function follow(page: string, heading: string, expected = healthy): Promise<string> {
+  return run(manual(`docs/${page}.md`, heading).replace(/trivet deploy(?! --package)/g, deploy), expected)
+}
+
+async function readme(): Promise<void> {
+  await run('machine cloud 1 2 3 && rm /usr/bin/trivet')
+  await fails('ssh root@10.0.0.1 true', /Permission denied/)
+  await fails('machine on 1 node --version', /not found/)
+  let output = ''
+  for (const line of manual('README.md', 'Run it on three machines').trim().split('\n'))
+    output = await run(line)
+  await run(output.replace(/^.*To reach the cluster:/s, ''), /All is well/)
+  const token = logIn()
+  assert(!output.includes(token))
+  await fails(
+    'grep -rlF -D skip -f cluster/admin.token /machines/?/etc /machines/?/var/{log,lib/trivet}',
+    /^$/,
+  )
+  await run('ls cluster', /^admin.token\ncluster.yml\ndeploy.yml\n$/)
+  await withoutRestart(() => run('trivet deploy', /nothing to do/))
+  await run(manual('docs/deploying.md', '7. Back up'))
+  await run('machine on 1 ls /var/lib/trivet-backups', /\.backup/)
+  await run('machine cut 1 2 3 && machine boot 1 2 3')
+  await untilReady(1, 2, 3)
+  const warnings = await run('machine on 1 journalctl -t trivet -p warning', /trivet\[\d+\]: \S+ warn /)
+  assert.doesNotMatch(warnings, / info /)
+  await run(`ssh admin@10.0.0.1 sudo sh -e << 'END'\n${manual('docs/deploying.md', 'Uninstall')}END`)
+  await run(`find /machines/1/{etc,opt,usr/local,var/lib} -name 'trivet*'`, /^$/)
+}
+
+async function changes(): Promise<void> {
+  await prepareCloud()
+  await run(`${deploy} --backup n2`, healthy)
+  await besideWriter(async () => {
+    await run(`echo 'limits: { keyBytes: 100 }' >> cluster/cluster.yml && trivet leader n1`)
+    await withoutRestart(() => run(`${deploy} --dry-run`))
+    await run(deploy, /restart n2.*\n.*\n.*restart n3.*\n.*\n.*restart n1/)
+    await fails(`trivet set ${'k'.repeat(101)} value`, /100/)
+    await withoutRestart(async () => {
+      await fails(`echo 'log: { levl: warn }' >> cluster/cluster.yml && ${deploy}`, /levl/)
+      await run(`sed -i s/levl/level/ cluster/cluster.yml && ${deploy}`, /reload n1/)
+      const serial = () =>
+        run('openssl s_client -connect 10.0.0.3:7001 2> /dev/null | openssl x509 -noout -serial')
+      const before = await serial()
+      await follow('deploying', 'Renew the certificates')
+      assert.notEqual(await serial(), before)
+      await run('machine cloud 4')
+      await follow('deploying', 'Add a machine', /4 of 4/)
+    })
+    await fails(`machine scrap 2 && machine cloud 2 && ${deploy}`, /mount its disk, or .* replace/)
+    await follow('recovery', 'Replace a machine', /4 of 4/)
+    await run(`${deploy} --backup n2`, /daily backup on n2/)
+    await fails(`trivet member remove n4 && ${deploy}`, /n4 is not a member/)
+    await run(`machine scrap 4 && machine cloud 4 && trivet init n4=10.0.0.4 --join --read-only && ${deploy}`)
+    await run('trivet member list', /n4 .* read replica/)
+  })
+}
+
+async function upgradeFrom(version: string): Promise<void> {
+  await installRelease(version)
+  await run('rm -r cluster/n? tls')
+  const back = `trivet deploy --package /srv/${version}.tgz`
+  // Only 0.5.0 has older formats than today's.
+  const hasOlderFormats = version === '0.5.0'
+  await besideWriter(async () => {
+    await run(hasOlderFormats ? deploy : `${deploy} --hold`, healthy)
+    await run('trivet status', hasOlderFormats ? /is open/ : /--hold-upgrade on n1, n2, n3/)
+    await run(back, /restart n\d.*Upgrades are held/s)
+    await fails('machine on 1 trivet deploy', /unknown command/)
+    await run(deploy, /restart n\d.*Upgrades are held/s)
+    await follow('upgrading', 'Finish an upgrade')
+    assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
+    if (hasOlderFormats) await fails(back, /way back to 0.5.0 is closed/)
+  })
+}
+
+/** Follows the steps for Ansible and cloud-init, and lets `trivet deploy` take that machine over. */
+async function byHand(): Promise<void> {
+  await run(`machine cloud 1 && trivet init n1=admin@10.0.0.1 --tls && sh ~/trivet/deploy/certificates.sh n1=10.0.0.1
+    cp /srv/new.tar.gz trivet-0.6.0-linux-x64.tar.gz
+    scp -pr trivet-*.tar.gz cluster/{cluster.yml,admin.token,n1} tls/n1/* admin@10.0.0.1:`)
+  const steps = manual('docs/deploying.md', 'Use Ansible or cloud-init').replace(/^trivet archive.*\n/, '')
+  await run(`ssh admin@10.0.0.1 sudo sh -e << 'END'\n${steps}END`)
+  await untilReady(1)
+  await run(deploy, /Outage: .* n1 restarts/)
+}
+
+/** Uses each native part of the arm64 archive. */
+async function arm64(): Promise<void> {
+  const node = '/srv/qemu-aarch64-static -L /srv/aarch64-linux-gnu trivet/node'
+  await run(
+    `tar -xzf /srv/arm64.tar.gz && trivet init n1=127.0.0.1
+    export TRIVET_ADMIN_TOKEN=$(cat cluster/admin.token) TRIVET_ENDPOINTS=http://127.0.0.1:7001
+    export TRIVET_TOKEN=$TRIVET_ADMIN_TOKEN
+    # With this variable the node does not execute itself again, which would leave qemu.
+    MALLOC_MMAP_THRESHOLD_=1048576 ${node} trivet/dist/cli/main.js start --config cluster/cluster.yml --node n1 > node.out 2>&1 &
+    trivet set greeting hello --timeout 4m || cat node.out
+    trivet get greeting
+    ${node} -p 'require("./trivet/node_modules/koffi"), [process.arch, require("./trivet/node_modules/msgpackr/dist/node.cjs").isNativeAccelerationEnabled].join()'`,
+    /helloarm64,true/,
+  )
+}
+
+export const lifeCases = {
+  readme,
+  changes,
+  'from-0.5.0': () => upgradeFrom('0.5.0'),
+  'from-0.6.0': () => upgradeFrom('0.6.0'),
+  'by-hand': byHand,
+  arm64,
+}
