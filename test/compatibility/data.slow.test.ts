@@ -218,7 +218,7 @@ it('a node finishes a range delete that an older release (4f6db1e7) left unfinis
 })
 
 it.each(
-  ['c5e76142', '9b263ad3'].flatMap((release) => [
+  ['c5e76142', '9b263ad3', 'f1b04c23'].flatMap((release) => [
     { release, from: 'its state', keepsState: true },
     { release, from: 'its log alone', keepsState: false },
   ]),
@@ -249,6 +249,7 @@ it.each([
   '4f6db1e7-history',
   'c5e76142-history',
   '9b263ad3-history',
+  'f1b04c23-history',
 ])(
   "a restore of an older release's backup restores its tokens, and lists their names in the response: %s",
   async (name) => {
@@ -264,7 +265,7 @@ it.each([
   },
 )
 
-it.each(['fb09df3', '4f6db1e7', 'c5e76142', '9b263ad3'])(
+it.each(['fb09df3', '4f6db1e7', 'c5e76142', '9b263ad3', 'f1b04c23'])(
   "a restore of an older release's backup includes the history and the quotas of its stores: %s",
   async (release) => {
     await using cluster = await startCluster({ nodes: 1 })

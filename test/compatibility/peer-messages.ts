@@ -204,6 +204,7 @@ const requests: Readonly<Record<string, PeerRequest>> = {
   },
   drain: { type: 'drain' },
   usage: { type: 'usage' },
+  'usage with requests': { type: 'usage', withRequests: true },
   readAhead: { type: 'readAhead', ranges: [{ from: '\x10\0\xff', to: '\x11' }] },
   'holdSnapshot as rows': { type: 'holdSnapshot' },
   'holdSnapshot as files': { type: 'holdSnapshot', files: 2 },
@@ -220,6 +221,17 @@ const snapshot = { type: 'snapshot', index: 7, term: 2, configuration, digest: '
 
 const responses: Readonly<Record<string, PeerResponse>> = {
   usage: { type: 'usage', tokens: [{ token: 'cart', ...usage }], other: usage },
+  'usage with requests': {
+    type: 'usage',
+    tokens: [],
+    other: usage,
+    lastMinute: {
+      timed: 9,
+      slow: [{ name: 'set', count: 1 }],
+      errors: [{ name: 'quota-exceeded', count: 2 }],
+      failures: [{ name: 'no-leader', count: 3 }],
+    },
+  },
   'identity of an empty node': { type: 'identity', id: 'n1', begun: false },
   identity: {
     type: 'identity',
