@@ -284,12 +284,17 @@ describe('a pod that reads a resource from the Kubernetes API server', () => {
 
 it('trusts an API server through an intermediate CA in ca.crt, and rejects another CA', async () => {
   const serviceAccountDirectory = await temporaryDirectory()
+  // The LibreSSL of macOS lacks `req -CA`, and by default spells out the curve and signs with SHA-1.
   const script = `
-    issue() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$1 -keyout $1.key -out $1.crt $2; }
-    issue root
-    issue ca '-CA root.crt -CAkey root.key'
-    issue other '-CA root.crt -CAkey root.key'
-    issue server '-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1'
+    issue() {
+      echo $2 > extensions
+      openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:named_curve -nodes -subj /CN=$1 -keyout $1.key -out request
+      openssl x509 -req -in request -sha256 -set_serial 1 -extfile extensions -out $1.crt $3
+    }
+    issue root basicConstraints=CA:TRUE '-signkey root.key'
+    issue ca basicConstraints=CA:TRUE '-CA root.crt -CAkey root.key'
+    issue other basicConstraints=CA:TRUE '-CA root.crt -CAkey root.key'
+    issue server subjectAltName=IP:127.0.0.1 '-CA ca.crt -CAkey ca.key'
     printf shop | tee namespace > token`
   await run(['sh', '-ec', script], { cwd: serviceAccountDirectory })
   const cert = await readFile(join(serviceAccountDirectory, 'server.crt'))

@@ -30,12 +30,12 @@ async function reportedSettings(environment: NodeJS.ProcessEnv): Promise<readonl
     .map((line) => JSON.parse(line))
 }
 
-it('the server re-executes itself with its memory allocator settings, and keeps its pid and flags', async () => {
+it('the server re-executes itself with its memory allocator settings only on Linux, and keeps its pid and flags', async () => {
   const pid = expect.any(Number)
   const lines = await reportedSettings({})
   expect(lines).toEqual([
     [pid, true, 'none', 'none'],
-    [pid, true, ...Object.values(allocatorSettings)],
+    ...(process.platform === 'linux' ? [[pid, true, ...Object.values(allocatorSettings)]] : []),
   ])
   expect(new Set(lines.map((line) => (Array.isArray(line) ? line[0] : undefined))).size).toBe(1)
 })

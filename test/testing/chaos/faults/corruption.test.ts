@@ -65,10 +65,18 @@ describe('file corruption', () => {
     expect(await hit('level')).toEqual(['000003.log', 'CURRENT', 'MANIFEST-000002'])
   })
 
+  it.runIf(process.platform === 'linux')(
+    'openFilesOf finds the files that a process has open in /proc',
+    async () => {
+      await using file = await open(join(data, 'log/1.wal'), 'r')
+      expect(file.fd).toBeGreaterThan(0)
+      const isOpen = await openFilesOf(process.pid)
+      expect(['1.wal', '2.wal'].filter((name) => isOpen.has(join(data, 'log', name)))).toEqual(['1.wal'])
+    },
+  )
+
   it('pickFile skips the files that a process has open', async () => {
-    await using file = await open(join(data, 'log/1.wal'), 'r')
-    expect(file.fd).toBeGreaterThan(0)
-    const isOpen = await openFilesOf(process.pid)
+    const isOpen = new Set([join(data, 'log/1.wal')])
     for (let seed = 0; seed < 20; seed++) {
       expect(await pickFile(data, 'log', new Random(seed), isOpen)).toBe(join(data, 'log/2.wal'))
     }
