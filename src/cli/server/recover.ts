@@ -3,16 +3,19 @@
 
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { rename } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
 import { decideRecovery, type ReadinessResponse } from '../../node/diagnosis/recovery-decision.ts'
-import { peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
+import { peerKeyPath, renewPeerKey } from '../../node/libp2p/peer-key.ts'
 import {
+  executePlan,
   type InspectionResult,
   inspectStoppedNode,
   type RecoveryOptions,
   type RecoveryResult,
   recover,
 } from '../../node/storage/recovery.ts'
+import { plannedIdentity } from '../../node/storage/recovery-plan.ts'
 import { findingText, stepLines } from '../../protocol/diagnosis.ts'
 import { escapeControls } from '../../protocol/hidden-characters.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
@@ -22,6 +25,7 @@ import { realDisk } from '../../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../store/leveldb/level-files.ts'
 import { probeReadiness } from '../readiness-probe.ts'
 import { becomeUserOfData } from './data-owner.ts'
+import { checkKey, type KeyCheck } from './key-check.ts'
 import { type LaunchRecord, readLaunchRecord } from './launch-record.ts'
 import { nodePidPath, withPidInLockError } from './pid-file.ts'
 import { describeSalvage } from './recover-losses.ts'
@@ -36,8 +40,11 @@ const probeTimeoutMs = 5000
  * was changed. Rejects with a message for the user.
  */
 export async function recoverNode({ data, force, salvage }: RecoverOptions): Promise<number> {
-  becomeUserOfData(data, [peerKeyPath(data)])
-  const recoveryOptions = await recoveryOptionsOf(data)
+  becomeUserOfData(data, [peerKeyPath(data), join(data, 'log')])
+  if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
+  const key = await checkKey(data)
+  const recoveryOptions = recoveryOptionsOf(data, key)
+  if ((await plannedIdentity(recoveryOptions))?.isNew) return finishInterrupted(recoveryOptions, force)
   const inspection = await withPidInLockError(data, nodePidPath(data), () =>
     inspectStoppedNode(recoveryOptions, { salvage }),
   )
@@ -48,10 +55,11 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   const decision = decideRecovery({
     stoppedNode: inspection,
     data: resolve(data),
+    hasLostKey: key.loss !== undefined,
     host,
     responses: readinessByNode,
   })
-  printLines(process.stdout, describeNode(inspection, readinessByNode))
+  printLines(process.stdout, describeNode(inspection, readinessByNode, key))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
     return 1
@@ -85,28 +93,50 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   return 0
 }
 
+/**
+ * Finishes a recovery under a new key. The directory cannot be inspected first, because its log and its state
+ * may each have either peer id.
+ */
+async function finishInterrupted(options: RecoveryOptions, force: boolean): Promise<number> {
+  const { directory } = options
+  if (!force) throw new Error(`A recovery of ${directory} was interrupted: add --force to finish it.`)
+  const { peer } = await withPidInLockError(directory, nodePidPath(directory), () => executePlan(options))
+  printLines(process.stdout, ['The interrupted recovery is finished.', describeNewKey(peer)])
+  return 0
+}
+
 /** Prints lines with their control characters escaped, because they may contain text from other nodes. */
 function printLines(stream: NodeJS.WriteStream, lines: readonly string[]): void {
   stream.write(`${escapeControls(lines.join('\n'))}\n`)
 }
 
-async function recoveryOptionsOf(data: string): Promise<RecoveryOptions> {
-  if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
-  const key = await readPeerKey(peerKeyPath(data))
-  if (key === undefined) {
+function recoveryOptionsOf(data: string, { keyPeer, dataPeer, loss }: KeyCheck): RecoveryOptions {
+  const self = dataPeer ?? keyPeer
+  if (self === undefined) {
     throw new Error(
-      `There is no peer key in ${data}, so it is not a node's data directory, or its key was lost.`,
+      `There is no peer key in ${data}, and no log that names its node: check the path, or recover another node.`,
     )
   }
   return {
     disk: realDisk,
     directory: data,
-    self: key.peer,
+    self,
+    replaceLostKey: loss === undefined ? undefined : () => replaceKey(data),
     openLevel,
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
     clock: realClock,
     generateClusterId: () => randomBytes(16).toString('hex'),
   }
+}
+
+/**
+ * Makes a random key, and returns its peer id. A wrong key is not used, because another node may run with it.
+ * Its file is kept, because it may be that node's only copy.
+ */
+async function replaceKey(data: string): Promise<string> {
+  const path = peerKeyPath(data)
+  if (existsSync(path)) await rename(path, `${path}.before-recovery-${randomBytes(4).toString('hex')}`)
+  return (await renewPeerKey(data)).peer
 }
 
 // ── probing the other nodes ──────────────────────────────────────────────────────────────────────────────────
@@ -145,6 +175,7 @@ async function probeOtherNodes(
 function describeNode(
   inspection: InspectionResult,
   readinessByNode: ReadonlyMap<string, ReadinessResponse>,
+  { loss }: KeyCheck,
 ): readonly string[] {
   const { self, cluster, clusterId, configuration, log, state } = inspection
   const ownMember = configuration.members.find(({ peer }) => peer === self)
@@ -154,6 +185,11 @@ function describeNode(
   )
   return [
     `${ownMember?.id} of cluster ${cluster}, id ${clusterId}:`,
+    ...(loss === undefined
+      ? []
+      : [
+          `  key      ${loss}. If you have the peer.key of ${self}, put it back. A recovery makes a new key.`,
+        ]),
     log.type === 'intact'
       ? `  log      intact, up to entry ${log.last.index} of term ${log.last.term}; the last term it knows is ${log.term}`
       : `  log      lost. ${log.why}`,
@@ -205,10 +241,15 @@ function describeLoss({ log, state }: InspectionResult): readonly string[] {
 }
 
 function describeOutcome(inspection: InspectionResult, recoveryResult: RecoveryResult): readonly string[] {
-  const { clusterId, formerClusterId, last, revision } = recoveryResult
+  const { clusterId, formerClusterId, last, revision, peer } = recoveryResult
   const ownMember = inspection.configuration.members.find(({ peer }) => peer === inspection.self)
   return [
     `${ownMember?.id} begins cluster ${clusterId} with everything ${inspection.salvage?.isComplete === false ? 'readable ' : ''}up to entry ${last.index}, and rejects the members of ${formerClusterId}.`,
     `Revisions jump to ${revision} on purpose, so that no new write gets a revision that a lost write had.`,
+    ...(peer === inspection.self ? [] : [describeNewKey(peer)]),
   ]
+}
+
+function describeNewKey(peer: string): string {
+  return `The node has a new peer key. Before you start it, set its peer to ${peer} in every cluster.yml that names one.`
 }

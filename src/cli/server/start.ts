@@ -9,7 +9,6 @@ import { collectUnderPressure } from '../../budget/garbage.ts'
 import { type ClusterConfig, type LogLevel, loadConfig } from '../../node/config/config.ts'
 import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { type NodeSettings, settingsOf } from '../../node/config/settings.ts'
-import { peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import { clientAddressOf, type HostAndPort, hostAndPortText } from '../../node/model/addresses.ts'
 import { openNode } from '../../node/open.ts'
 import type { RedisServer } from '../../redis/server.ts'
@@ -20,6 +19,7 @@ import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
 import { warnIfRootTakesOver } from './data-owner.ts'
 import { adaptHeapToLoad, exposeGarbageCollector, stepwiseCollector } from './heap.ts'
+import { requireOwnKey } from './key-check.ts'
 import { launchRecordOf, writeLaunchRecord } from './launch-record.ts'
 import { chooseLogLevel, type LogOutput } from './log.ts'
 import { nodePidPath, refuseIfClaimed } from './pid-file.ts'
@@ -152,22 +152,7 @@ async function checkStartPreconditions(
 ): Promise<void> {
   await checkPorts(ownNode, { data, configPath, redis })
   if (config.tls !== undefined) await readTls(config.tls)
-  const peer = (await readPeerKey(peerKeyPath(data)))?.peer
-  // Skip the checks of the key file if the node can derive its first peer key from the cluster's secret. Such
-  // a node may start without a key file.
-  if (ownNode.firstSeed !== undefined) return
-  if (peer === undefined) {
-    throw new Error(
-      `There is no peer key in ${data}, but ${configPath} names ${ownNode.peer} as the peer of ${ownNode.id}: put its data directory ` +
-        `back, or make a key with "trivet keygen --data ${data}" and put the peer id it prints into the file of every node.`,
-    )
-  }
-  if (peer !== ownNode.peer) {
-    throw new Error(
-      `The key in ${data} is that of peer ${peer}, but ${configPath} says that ${ownNode.id} is ${ownNode.peer}. Is this the data ` +
-        'directory of another node?',
-    )
-  }
+  await requireOwnKey(ownNode, { data, configPath })
 }
 
 async function checkPorts(

@@ -14,7 +14,7 @@ import {
   type ReachableMember,
   rejoinStepsAfterRecovery,
 } from './recovery-steps.ts'
-import { ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
+import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
 import { checkStep, emptyAndRestartSteps, mountStep, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
@@ -30,6 +30,8 @@ export type RecoveryFacts = {
   }
   /** The data directory of the stopped node. */
   readonly data: string
+  /** True if the stopped node lacks the peer key of its data, so that it cannot simply be started. */
+  readonly hasLostKey?: boolean
   readonly host: HostEnvironment
   /**
    * The responses of the running nodes, by node id. All members and all nodes in the configuration file were
@@ -55,8 +57,10 @@ const reportAssumedForOldRelease: MemberReport = { admitted: true, committed: 0,
 
 export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const { stoppedNode, data, host, responses } = facts
+  // A node cannot vote without its key, so it does not count towards a quorum.
+  const ownReport = facts.hasLostKey ? { ...stoppedNode.report, admitted: false } : stoppedNode.report
   const members = stoppedNode.configuration.members.map((member): MemberFacts => {
-    if (member.peer === stoppedNode.self) return { ...member, data, report: stoppedNode.report }
+    if (member.peer === stoppedNode.self) return { ...member, data, report: ownReport }
     const response = responses.get(member.id)
     const report = response && (response.report ?? reportAssumedForOldRelease)
     return { ...member, data: report?.data ?? host.directories?.[member.id], report }
@@ -74,7 +78,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const kubernetesStep = checkStep([own.id], 'Finish "Recover a lost quorum" in docs/kubernetes.md.')
   return {
     type: 'allowed',
-    finding: recoveryAdvice(host, own, members),
+    finding: recoveryAdvice(facts, own, members),
     nextSteps:
       host.type === 'kubernetes'
         ? [kubernetesStep]
@@ -87,10 +91,18 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
 }
 
 function recoveryAdvice(
-  host: HostEnvironment,
+  { host, hasLostKey }: RecoveryFacts,
   own: ReachableMember,
   members: readonly MemberFacts[],
 ): SafeFinding {
+  if (hasLostKey) {
+    return {
+      problem: 'quorum-lost',
+      members: [own.id],
+      summary: `${own.id} cannot start without its peer key, and the running nodes cannot elect a leader.`,
+      steps: [lostKeyStep(own)],
+    }
+  }
   const isOnlyMember = members.length === 1
   if (!isOnlyMember) return noQuorumFinding({ own, host, members, nonMemberNodes: [], isStopped: true })
   return {
@@ -105,6 +117,11 @@ function recoveryAdvice(
   }
 }
 
+function lostKeyStep({ id }: MemberFacts): HarmlessStep {
+  const text = `Put the peer.key of ${id} back, and start it. If you have no copy, follow "A peer key is lost" in docs/recovery.md.`
+  return checkStep([id], text)
+}
+
 function recoveryRefusalOf(
   facts: RecoveryFacts,
   own: ReachableMember,
@@ -115,6 +132,7 @@ function recoveryRefusalOf(
     [...responses].flatMap(([id, response]) => (id !== own.id && predicate(response, id) ? [id] : []))
   const isMember = (id: string): boolean => members.some((member) => member.id === id)
   const commonFields = { members: [own.id] }
+  const returnSteps = facts.hasLostKey ? [lostKeyStep(own)] : startSteps(host, [own])
 
   const idsInOtherCluster = idsWhere(
     ({ report }) => (report?.clusterId ?? stoppedNode.clusterId) !== stoppedNode.clusterId,
@@ -135,7 +153,7 @@ function recoveryRefusalOf(
   const servingIds = idsWhere(({ isReady, report }) => isReady || report?.leader !== undefined)
   if (servingIds.some(isMember)) {
     const summary = `The cluster of ${joinNames(servingIds)} has a quorum, so it needs no recovery. If that is not the cluster that you want, stop its nodes first.`
-    return { ...commonFields, problem: 'member-down', summary, steps: startSteps(host, [own]) }
+    return { ...commonFields, problem: 'member-down', summary, steps: returnSteps }
   }
   if (servingIds.length > 0) {
     const summary = `The data of ${own.id} does not know ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster.`
@@ -174,7 +192,7 @@ function recoveryRefusalOf(
       usableVoters.length === 1 && usableVoters[0] === own
         ? `${own.id} is the only voter of its cluster and needs nobody else.`
         : `${joinNames(idsOf(usableVoters))} can form a quorum, so the cluster needs no recovery. If you know better, stop all nodes first.`
-    return { ...commonFields, problem: 'member-down', summary, steps: startSteps(host, [own]) }
+    return { ...commonFields, problem: 'member-down', summary, steps: returnSteps }
   }
   // Find the member with the latest data. This node is listed first, so that it wins a tie.
   const latestMember = memberWithLatestData([
@@ -182,7 +200,7 @@ function recoveryRefusalOf(
     ...members.filter(isMemberReachable).filter((member) => member !== own),
   ])
   if (latestMember === undefined || latestMember === own || hasSameData(latestMember, own)) return undefined
-  const finding = recoveryAdvice(host, own, members)
+  const finding = recoveryAdvice(facts, own, members)
   const reason = `${latestMember.id} has later data than ${own.id}. To give that data up, stop ${latestMember.id} and run this command again.`
   return { ...finding, summary: `${reason} ${finding.summary}` }
 }

@@ -29,6 +29,9 @@ export type PeerKey = {
   readonly privateKey: PrivateKey
 }
 
+/** The key file can be read, but holds no valid key. */
+export class CorruptKeyError extends Error {}
+
 /** The path of the key in a data directory. */
 export function peerKeyPath(dataDirectory: string): string {
   return join(dataDirectory, 'peer.key')
@@ -90,7 +93,7 @@ export async function readPeerKey(path: string): Promise<PeerKey | undefined> {
   const isWellFormed = format === formatLine && end === '' && lines.length === 4 && seed.length === seedBytes
   const key = isWellFormed && seed.toString('base64url') === encodedSeed ? keyFromSeed(seed) : undefined
   if (key?.peer !== peer || key === undefined) {
-    throw new Error(
+    throw new CorruptKeyError(
       `The peer key ${path} is corrupt. Restore it from a backup, or replace this member under a new key.`,
     )
   }

@@ -44,7 +44,8 @@ type EncodedMarker = Omit<RebuildingMarker, 'incarnation' | 'memberAhead'> & {
 
 type LostLogOptions = DataDirectory & { readonly self: MemberId }
 
-const lostLogPrefix = 'log.damaged-'
+/** The name prefix of the directories that keep the remains of lost logs. */
+export const lostLogPrefix = 'log.damaged-'
 
 export class LostLog {
   readonly #options: LostLogOptions

@@ -13,7 +13,7 @@
 
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
-import type { Position } from '../../raft/types.ts'
+import type { MemberId, Position } from '../../raft/types.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import {
@@ -27,6 +27,8 @@ import { StateMachine } from '../../store/state-machine.ts'
 import { LogError, Wal } from '../../store/wal/wal.ts'
 import type { LogOptions } from '../../store/wal/wal-options.ts'
 import { listSegments } from '../../store/wal/wal-segment.ts'
+import type { DataPath } from './data-directory.ts'
+import { lostLogPrefix } from './lost-log.ts'
 import type { StateDirectoriesOptions } from './state-directories.ts'
 import { forgetVerification } from './state-verification.ts'
 
@@ -50,6 +52,8 @@ export type RecoveryPlan = {
    * applied to the copy.
    */
   readonly salvage?: { readonly damaged: string; readonly copy: string; readonly usesLog: boolean }
+  /** Set if the node has lost its key, and gets a new peer id. The old log belongs to this peer id. */
+  readonly formerPeer?: MemberId
 }
 
 /** The plan with the field names that released versions write to the file. */
@@ -83,6 +87,22 @@ export async function hasPlan(disk: Disk, directory: string): Promise<boolean> {
   return (await disk.list(directory)).includes(fileName)
 }
 
+/** The peer id that the node has after an unfinished recovery. Undefined if there is no readable plan. */
+export async function plannedIdentity({
+  disk,
+  directory,
+}: DataPath): Promise<{ readonly peer: MemberId; readonly isNew: boolean } | undefined> {
+  const storedPlan = await readSmallFile(disk, join(directory, fileName))
+  if (!isPlan(storedPlan)) return undefined
+  return { peer: peerOf(storedPlan), isNew: storedPlan.formerPeer !== undefined }
+}
+
+function peerOf({ founding }: StoredPlan): MemberId {
+  const [member] = founding.configuration.members
+  assert(member !== undefined, 'a recovered cluster has a member')
+  return member.peer
+}
+
 /** Returns an unused directory name to which the old log can be moved. */
 export async function nextOldLogDirectoryName(disk: Disk, directory: string): Promise<string> {
   const names = await disk.list(directory)
@@ -110,7 +130,8 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
         'node, or from a copy of this directory.',
     )
   }
-  const { base, term, boot: incarnation, aside, salvage } = storedPlan
+  const { base, term, boot: incarnation, aside, salvage, formerPeer } = storedPlan
+  const peer = peerOf(storedPlan)
   const bootstrapRecord = decodeBootstrapRecord(storedPlan.founding)
   if (salvage !== undefined) {
     await renameIfPresent(options, { from: salvage.copy, to: base.directory })
@@ -120,7 +141,8 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
   const { clusterId, configuration, bootstrappedAt } = bootstrapRecord
   if (!(await hasNewLog(log, clusterId))) {
     if ((await listSegments(disk, log.directory)).segments.length > 0) {
-      if (salvage?.usesLog !== false) await applyAllLogEntries(options, base)
+      if (salvage?.usesLog !== false)
+        await applyAllLogEntries({ ...options, log: { ...log, node: formerPeer ?? peer } }, base)
       await disk.rename(log.directory, join(directory, aside))
       await disk.syncDirectory(directory)
     }
@@ -132,6 +154,7 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
     }
     const wal = await Wal.create({
       ...log,
+      node: peer,
       base: { ...base, configuration, bootstrapRecord },
       hardState: { term, votedFor: undefined },
       previousIncarnation: incarnation,
@@ -140,9 +163,18 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
     await wal.close()
     await disk.syncDirectory(directory)
   }
+  if (formerPeer !== undefined) await retireLostLogs(options, aside)
   // Remove the markers of earlier repairs, because they concern only the old cluster.
   for (const name of ['rebuilding', 'stateless', 'copied']) await removeSmallFile(disk, join(directory, name))
   await removeSmallFile(disk, path)
+}
+
+/** Renames the remains of lost logs, because a later repair would read them, and refuse their peer id. */
+async function retireLostLogs(options: FinishOptions, aside: string): Promise<void> {
+  for (const name of await options.log.disk.list(options.directory)) {
+    if (name.startsWith(lostLogPrefix))
+      await renameIfPresent(options, { from: name, to: name.replace('log', aside) })
+  }
 }
 
 async function renameIfPresent(

@@ -25,6 +25,11 @@ import { Storage, type StorageOptions } from './storage.ts'
 
 export type RecoveryOptions = Omit<StorageOptions, 'onNotice' | 'onFailure'> & {
   readonly generateClusterId: () => string
+  /**
+   * Set if the key of `self` is lost. Stores a new key durably, and returns its peer id, which the node has in
+   * the new cluster. It is called while the directory is locked, after the data has been verified.
+   */
+  readonly replaceLostKey?: (() => Promise<MemberId>) | undefined
 }
 
 /** The result of inspecting a stopped node's log. */
@@ -62,6 +67,8 @@ export type InspectionResult = {
 
 /** The result of a recovery. */
 export type RecoveryResult = {
+  /** The node's peer id in the new cluster. */
+  readonly peer: MemberId
   readonly clusterId: string
   readonly formerClusterId: string
   readonly last: Position
@@ -305,19 +312,23 @@ export async function recover(
   target: RecoveryOptions,
   inspection: InspectionResult,
 ): Promise<RecoveryResult> {
-  // No failure handler is needed, because a failure also rejects the awaited calls.
-  const options: StorageOptions = { ...target, onNotice: () => {}, onFailure: () => {} }
-  if (inspection.salvage === undefined) await planFromState(options, target, inspection)
-  else await planFromSalvage(target, inspection, inspection.salvage)
-  // Opening the storage executes the plan.
-  const recoveredStorage = await Storage.open(options)
+  const peer =
+    inspection.salvage === undefined
+      ? await planFromState(target, inspection)
+      : await planFromSalvage(target, inspection, inspection.salvage)
+  return { ...(await executePlan({ ...target, self: peer })), formerClusterId: inspection.clusterId }
+}
+
+/** Executes the stored plan, as a start of the node would. `self` is the peer id in the new cluster. */
+export async function executePlan(target: RecoveryOptions): Promise<Omit<RecoveryResult, 'formerClusterId'>> {
+  const recoveredStorage = await openStorage(target)
   try {
     const { logAndState } = recoveredStorage
     assert(logAndState !== undefined, 'a node that was recovered has its log and its state')
     const { wal, machine } = logAndState
     return {
       clusterId: machine.clusterId,
-      formerClusterId: inspection.clusterId,
+      peer: target.self,
       last: { index: wal.base.index, term: wal.base.term },
       revision: machine.revision,
     }
@@ -326,14 +337,33 @@ export async function recover(
   }
 }
 
-async function planFromState(
-  options: StorageOptions,
-  target: RecoveryOptions,
-  inspection: InspectionResult,
-): Promise<void> {
-  const storage = await Storage.open(options)
+function openStorage(target: RecoveryOptions): Promise<Storage> {
+  // No failure handler is needed, because a failure also rejects the awaited calls.
+  return Storage.open({ ...target, onNotice: () => {}, onFailure: () => {} })
+}
+
+/**
+ * Writes the plan, and returns the node's peer id in the new cluster. A new key is stored before the plan, so
+ * a crash between the two leaves a directory that still lacks its key, and can be recovered again.
+ */
+async function commitPlan(
+  { disk, directory, self, replaceLostKey }: RecoveryOptions,
+  plan: RecoveryPlan,
+): Promise<MemberId> {
+  const peer = replaceLostKey === undefined ? self : await replaceLostKey()
+  const members = plan.bootstrapRecord.configuration.members.map((member) => ({ ...member, peer }))
+  await writePlan(disk, directory, {
+    ...plan,
+    bootstrapRecord: { ...plan.bootstrapRecord, configuration: { members } },
+    ...(peer !== self && { formerPeer: self }),
+  })
+  return peer
+}
+
+async function planFromState(target: RecoveryOptions, inspection: InspectionResult): Promise<MemberId> {
+  const storage = await openStorage(target)
   try {
-    await writePlan(target.disk, target.directory, await createPlan(storage, target, inspection))
+    return await commitPlan(target, await createPlan(storage, target, inspection))
   } catch (cause) {
     throw cause instanceof StateCorruptError
       ? new StateCorruptError(`${cause.message} ${salvageHint}`, { cause })
@@ -351,12 +381,12 @@ async function planFromSalvage(
   options: RecoveryOptions,
   { log, configuration }: InspectionResult,
   salvage: Salvage,
-): Promise<void> {
+): Promise<MemberId> {
   const { disk, directory, self } = options
   const { meta } = salvage
   const lock = await lockDirectory(options)
   try {
-    if (await hasPlan(disk, directory)) return
+    if (await hasPlan(disk, directory)) return self
     const bootstrapRecord = bootstrapRecordOf(meta, options.clock.wall())
     // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
     // first revision is computed from the time, and this call throws if that time is implausible.
@@ -371,7 +401,7 @@ async function planFromSalvage(
       log.type === 'intact' ? log.last : { index: meta.lastApplied, term: meta.lastAppliedTerm }
     const clusterId = options.generateClusterId()
     const { members } = withSoleVoter(configuration, { peer: self, clusterId })
-    await writePlan(disk, directory, {
+    return await commitPlan(options, {
       bootstrapRecord: { ...bootstrapRecord, clusterId, configuration: { members } },
       base: { ...lastEntry, directory: finalDirectoryName },
       term: Math.max(lastEntry.term, log.type === 'intact' ? log.term : 0) + 1,

@@ -16,6 +16,7 @@ import { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import type { BootstrapRecord } from '../../store/model/bootstrap-record.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
+import { LogError } from '../../store/wal/wal.ts'
 import type { LogOptions } from '../../store/wal/wal-options.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
 import type { HostEnvironment } from '../config/settings.ts'
@@ -38,7 +39,7 @@ import {
   type StoragePhase,
 } from './opening.ts'
 import { type CorruptionEvidence, isDivergence, removeQuarantineRecord } from './quarantine-record.ts'
-import { finishRecovery } from './recovery-plan.ts'
+import { finishRecovery, plannedIdentity } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
 import { applyRestoredFlag, type RestoredFlag } from './restored.ts'
 import {
@@ -262,7 +263,13 @@ export class Storage {
    */
   async #checkLogOwner(): Promise<void> {
     const { disk, self } = this.#options
-    await salvageLog({ disk, directory: this.#path('log'), node: self })
+    try {
+      await salvageLog({ disk, directory: this.#path('log'), node: self })
+    } catch (error) {
+      // A recovery under a new key finds the log of the former key, and replaces it.
+      const isForeign = error instanceof LogError && error.code === 'foreign'
+      if (!isForeign || (await plannedIdentity(this.#options))?.peer !== self) throw error
+    }
   }
 
   /**

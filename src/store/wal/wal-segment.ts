@@ -248,7 +248,8 @@ export type SalvagedHeader = Pick<SegmentHeader, 'incarnation' | 'identity'> & {
 export async function salvageLog(log: {
   readonly disk: Disk
   readonly directory: string
-  readonly node: string
+  /** Undefined accepts the log of any node. */
+  readonly node: string | undefined
 }): Promise<SalvagedHeader | undefined> {
   let newestHeader: SegmentHeader | undefined
   let incarnation = 0
@@ -257,7 +258,7 @@ export async function salvageLog(log: {
     const path = segmentPath(log.directory, segmentNumber)
     try {
       const { header } = await withFile(log.disk, path, { access: 'read' }, (file) => readHeader(file, path))
-      checkOwner(header, log)
+      if (log.node !== undefined) checkOwner(header, { ...log, node: log.node })
       newestHeader = header
       incarnation = Math.max(incarnation, header.incarnation)
       identity = header.identity ?? identity

@@ -1,12 +1,13 @@
 // Tests `trivet recover` with real storage and real processes: what it refuses, what it prints, and what it
 // changes in a directory.
 
-import { chown, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { chown, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { loadPeerKey, peerKeyPath, renewPeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { writePlan } from '../../../src/node/storage/recovery-plan.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
@@ -126,17 +127,66 @@ describe('trivet recover', () => {
     expect((await trivet(['recover'])).status).toBe(2)
   })
 
-  it("refuses a data directory that a running node uses, or whose data belongs to another node's peer key", async () => {
+  it('refuses a data directory that a running node uses, with or without its peer key', async () => {
     const { data, peer } = await stoppedNodeDirectory(await unreachableAddresses())
     const running = await open(data, peer)
     expect(await refusalOf(data)).toMatch(/ is in use by another process: stop that one first\.$/m)
     await writeFile(join(data, 'trivet.pid'), `${process.pid}\n`)
     expect(await refusalOf(data)).toContain(`${data} is in use by another process (${process.pid}): stop`)
+    await rm(join(data, 'peer.key'))
+    expect(await refusalOf(data)).toContain('is in use by another process')
+    expect(await readdir(data)).not.toContain('peer.key')
     await running.close()
     // A pid file that is left over after a kill does not mean that a node is running.
-    await rm(join(data, 'peer.key'))
-    await loadPeerKey(data)
-    expect(await refusalOf(data)).toMatch(/belongs to node .*, not to/)
+    expect(await recover(data, '--force')).toMatchObject({ status: 0, stderr: '' })
+  })
+
+  it.each([
+    { loss: 'corrupt', flags: ['--salvage'], spoil: (data: string) => truncate(peerKeyPath(data), 40) },
+    { loss: 'that of another node', flags: [], spoil: renewPeerKey },
+  ])('makes a new peer key, and keeps the old file, if the key is $loss', async ({ loss, flags, spoil }) => {
+    const { data } = await stoppedNodeDirectory(await unreachableAddresses())
+    await spoil(data)
+    const wrongKey = await readFile(peerKeyPath(data), 'utf8')
+    const dryRun = (await recover(data, ...flags)).stdout.toString()
+    expect(dryRun).toContain(`  key      ${loss}.`)
+    expect(dryRun).toContain('n1 cannot start without its peer key')
+    expect(await readFile(peerKeyPath(data), 'utf8')).toBe(wrongKey)
+
+    const { stdout } = await recover(data, '--force', ...flags)
+    const { peer } = await loadPeerKey(data)
+    expect(stdout.toString()).toContain(`set its peer to ${peer} `)
+    expect(wrongKey).not.toContain(peer)
+    const kept = (await readdir(data)).filter((name) => name.startsWith('peer.key.'))
+    expect(await readFile(join(data, ...kept), 'utf8')).toBe(wrongKey)
+    const storage = await open(data, peer)
+    expect(storage.logAndState?.machine).toMatchObject({
+      lastApplied: 3,
+      configuration: { members: [{ id: 'n1', peer }] },
+    })
+    await storage.close()
+  })
+
+  it('finishes an interrupted recovery under a new key, but only with --force', async () => {
+    const { data, peer: formerPeer } = await stoppedNodeDirectory(await unreachableAddresses())
+    const { peer } = await renewPeerKey(data)
+    const members = bootstrapRecord.configuration.members.slice(0, 1).map((member) => ({ ...member, peer }))
+    await writePlan(realDisk, data, {
+      bootstrapRecord: {
+        ...bootstrapRecord,
+        clusterId: 'f'.repeat(32),
+        configuration: { members },
+        bootstrappedAt: Date.now(),
+      },
+      base: { index: 3, term: 2, directory: 'state-0' },
+      term: 3,
+      incarnation: 1,
+      aside: 'log.before-recovery-1',
+      formerPeer,
+    })
+    expect((await recover(data)).stderr).toContain('add --force to finish it')
+    expect((await recover(data, '--force')).stdout.toString()).toContain(`set its peer to ${peer} `)
+    expect(await readdir(data)).not.toContain('recovering')
   })
 
   it('trivet recover refuses to run if another member is ready, or if enough members are running to elect a leader', async () => {

@@ -3,6 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { inspectStoppedNode, type RecoveryOptions, recover } from '../../../src/node/storage/recovery.ts'
+import { plannedIdentity } from '../../../src/node/storage/recovery-plan.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -148,9 +149,10 @@ class StoppedMember {
     }
   }
 
-  open(): Promise<Storage> {
+  open(peer = self): Promise<Storage> {
     return Storage.open({
       ...this.asRecovery,
+      self: peer,
       segmentBytes: 4096,
       onNotice: () => {},
       onFailure: () => {},
@@ -290,5 +292,56 @@ describe('a recovery', () => {
       await storage.close()
     }
     expect(begun).toBeGreaterThan(5)
+  })
+})
+
+describe('a recovery without the peer key', () => {
+  async function recoverAs(peer: string, { asRecovery }: StoppedMember) {
+    const options = { ...asRecovery, replaceLostKey: async () => peer }
+    return recover(options, await inspectStoppedNode(options))
+  }
+
+  it('can be finished or repeated after a power loss at any step, and never joins the old cluster', async () => {
+    const counts = { finished: 0, repeated: 0 }
+    for (let stop = 1; ; stop++) {
+      const stoppedMember = await createStoppedMember()
+      const halted = stoppedMember.disk.stopAfter(stop).then(() => 'stopped' as const)
+      if ((await Promise.race([halted, recoverAs('new', stoppedMember)])) !== 'stopped') break
+      await stoppedMember.losePower()
+      const hasBegun =
+        (await plannedIdentity(stoppedMember.asRecovery)) !== undefined ||
+        (await stoppedMember.disk.list('/data')).includes('log.before-recovery-1')
+      counts[hasBegun ? 'finished' : 'repeated']++
+      await expect(stoppedMember.open('stranger')).rejects.toThrow('belongs to node')
+      if (!hasBegun) {
+        await expect(stoppedMember.open('new')).rejects.toThrow('belongs to node')
+        await recoverAs('new', stoppedMember)
+      }
+      const storage = await stoppedMember.open('new')
+      expect(storage.logAndState?.machine).toMatchObject({
+        clusterId: newId,
+        lastApplied: 12,
+        configuration: { members: [{ peer: 'new', voter: true }] },
+      })
+      await storage.close()
+    }
+    expect(Math.min(counts.finished, counts.repeated)).toBeGreaterThan(5)
+  })
+
+  it('leaves no log of the former key that would stop a later repair', async () => {
+    const stoppedMember = await createStoppedMember()
+    const { disk } = stoppedMember
+    // The state is ahead of a log that has only its first segment, so that log is moved aside as lost.
+    for (const name of (await disk.list('/data/log')).toSorted().slice(1))
+      await disk.remove(`/data/log/${name}`)
+    await (await stoppedMember.open()).close()
+    expect(await disk.list('/data')).toContain('log.damaged-1')
+    await recoverAs('new', stoppedMember)
+    stoppedMember.now += 2 * 3_600_000
+    await disk.removeDirectory('/data/log')
+    await (await stoppedMember.open('new')).close()
+    const storage = await stoppedMember.open('new')
+    expect(storage.bootstrapState).toMatchObject({ type: 'rebuilding', clusterId: newId })
+    await storage.close()
   })
 })

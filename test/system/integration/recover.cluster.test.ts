@@ -66,3 +66,30 @@ test('a cluster is recovered from one of three nodes with all data and tokens, a
   expect(await get('n2', 'after')).toBe('recovery')
   expect((await cluster.fetchClusterStatus('n2')).id).toBe(now.id)
 })
+
+test('a sole voter that has lost its peer key names the way out, and serves its data after a recovery', async () => {
+  await using cluster = await startProcessCluster({ nodes: 1 })
+  const path = '/v1/stores/default/keys/k'
+  expect((await cluster.fetch('n1', path, { method: 'PUT', body: 'kept' })).status).toBe(201)
+  await cluster.kill('n1')
+  const { configPath } = cluster
+  const { data } = cluster.node('n1')
+  const { peer: formerPeer } = await loadPeerKey(data)
+  await rm(peerKeyPath(data))
+  const expectRefusedStart = (text: string) => {
+    cluster.start('n1')
+    return eventually(() => {
+      expect(cluster.process('n1').exitCode).toBe(1)
+      expect(cluster.output('n1')).toContain(text)
+    })
+  }
+  await expectRefusedStart(`or else run "trivet recover --data ${data}"`)
+  expect(await trivet(['recover', '--data', data, '--force'])).toMatchObject({ status: 0, stderr: '' })
+  await expectRefusedStart('If trivet recover has made this key, put its peer id into')
+
+  const { peer } = await loadPeerKey(data)
+  await writeFile(configPath, (await readFile(configPath, 'utf8')).replaceAll(formerPeer, peer))
+  cluster.start('n1')
+  await cluster.ready(['n1'])
+  expect(await (await cluster.fetch('n1', path)).text()).toBe('kept')
+})
