@@ -12,6 +12,7 @@ import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 /** The files that a process or thread starts with. Each keeps its path, so that the code finds it as it does in `src`. */
 const entries = [
   'cli/main.ts',
+  'cli/dev/isolation-preload.ts',
   '!(testing)/**/worker.ts',
   'testing/chaos/cluster/node-preload.ts',
   'testing/chaos/checks/worker.ts',

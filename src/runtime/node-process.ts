@@ -93,8 +93,20 @@ export class NodeProcess {
     if (this.state !== 'down') {
       this.#isEndExpected = true
       this.#child.kill(signal)
+      // A paused process could not handle the signal.
+      if (this.#isPaused && signal === 'SIGTERM') this.pause(false)
     }
     return this.ended()
+  }
+
+  /** Whether `end` has sent the process a signal. */
+  get isEndExpected(): boolean {
+    return this.#isEndExpected
+  }
+
+  /** Sends a message to a detached process. That fails only if the process is exiting, which `ended` reports. */
+  send(message: object): void {
+    this.#child.send(message, () => {})
   }
 
   pause(isPaused: boolean): void {

@@ -59,6 +59,7 @@ describe('the help of every command', () => {
         "delete",
         "dev",
         "export",
+        "fault",
         "get",
         "history",
         "import",

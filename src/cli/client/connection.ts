@@ -9,6 +9,7 @@ import { parse } from 'yaml'
 
 import { decodeText } from '../../node/config/text-bytes.ts'
 import { secretDescription, secretOf } from '../../protocol/secret.ts'
+import { bypassProxyFor } from '../../runtime/no-proxy.ts'
 import { defaultDataDirectory } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { readIfExists } from '../input.ts'
@@ -154,6 +155,7 @@ async function endpointsOfLocalCluster(dataDirectory: string): Promise<readonly 
       `No cluster runs under ${dataDirectory}: start one with "trivet dev", or give --endpoint or TRIVET_ENDPOINTS.`,
     )
   }
+  bypassProxyFor(addresses)
   return addresses
 }
 

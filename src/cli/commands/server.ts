@@ -1,10 +1,11 @@
 // The commands that run nodes. Each loads its code only when it runs, so that the other commands start fast.
 
 import { dirname } from 'node:path'
-import { type Command, InvalidArgumentError, Option } from 'commander'
+import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
 import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
+import { faultActions, faultHelp, faultUsage, parseFaultRequest } from '../dev/fault-request.ts'
 import {
   booleanVariable,
   collectRepeatedFlag,
@@ -63,7 +64,7 @@ type StartFlags = {
 type InitFlags = Omit<InitOptions, 'nodes'> & { readonly join?: true; readonly readOnly?: true }
 
 /**
- * Adds the commands `dev`, `init`, `start`, `keygen` and `recover`. Calls `setExitStatus` with the exit
+ * Adds the commands `dev`, `fault`, `init`, `start`, `keygen` and `recover`. Calls `setExitStatus` with the exit
  * status when a server has stopped.
  */
 export function addServerCommands(program: Command, setExitStatus: (status: number) => void): void {
@@ -113,6 +114,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
       )
     })
 
+  addFaultCommand(program)
   addInitCommand(program)
 
   addNodeCommand(program, 'start')
@@ -207,6 +209,32 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
 
 function addNodeCommand(program: Command, name: string): Command {
   return program.command(name).hook('preAction', requireSupportedPlatform)
+}
+
+function addFaultCommand(program: Command): void {
+  addNodeCommand(program, 'fault')
+    .summary('break or heal the cluster of trivet dev')
+    .description(
+      'Gives a fault to a node of the running "trivet dev", waits until the cluster has reacted, and prints who leads. It reaches no other cluster.',
+    )
+    .addArgument(new Argument('<action>', 'what to do').choices(faultActions))
+    .argument('[node]', 'id of the node, or "leader"; heal takes none')
+    .option('--data <directory>', 'data directory of trivet dev (default: TRIVET_DATA, else ./data)')
+    .addHelpText('after', `\nActions:\n${faultHelp}${helpExample('fault isolate leader')}`)
+    .action(
+      async (
+        action: string,
+        node: string | undefined,
+        flags: { readonly data?: string },
+        command: Command,
+      ) => {
+        const line = `${action} ${node ?? ''}`
+        if (parseFaultRequest(line) === undefined) command.error(faultUsage)
+        const { sendFault } = await import('../dev/fault-channel.ts')
+        const data = flags.data ?? environmentVariable('TRIVET_DATA') ?? defaultDataDirectory
+        process.stdout.write(`${await sendFault(data, line)}\n`)
+      },
+    )
 }
 
 function addInitCommand(program: Command): void {

@@ -1,21 +1,35 @@
 // `trivet dev`: runs a whole cluster on this machine with one command, as real processes, until Ctrl-C.
 
 import { existsSync } from 'node:fs'
+import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { styleText } from 'node:util'
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
+import { bypassProxyFor } from '../../runtime/no-proxy.ts'
 import type { ExitStatus, NodeProcess } from '../../runtime/node-process.ts'
 import { connect } from '../../sdk/client.ts'
+import { defaultDataDirectory } from '../flags.ts'
+import { checkFileSystem } from '../server/file-system.ts'
 import { isRoutineLine, logPath, readLastError } from '../server/log.ts'
 import { claimDirectory, nodePidPath, refuseIfClaimed } from '../server/pid-file.ts'
 import { isReachable } from '../server/ports.ts'
 import { ignoreOutputErrors, waitForStopRequest } from '../server/signals.ts'
 import { defaultThreadCount } from '../server/thread-count.ts'
 import { curlLines, shortPath, tokenReadingExpression } from '../shell.ts'
-import { allowOrigins, checkPorts, createMissingFiles, type DevFiles, devFilesIn, findPlan } from './files.ts'
+import { type FaultAnswer, serveFaults } from './fault-channel.ts'
+import { ManualFaults } from './faults.ts'
 import {
-  adminTokenVariable,
+  allowOrigins,
+  checkPorts,
+  createMissingFiles,
+  type DevFiles,
+  devFilesIn,
+  findPlan,
+  hideFromGit,
+} from './files.ts'
+import {
   type DevNode,
   type DevOptions,
   type DevPlan,
@@ -23,10 +37,10 @@ import {
   environmentOf,
   isLoopback,
 } from './plan.ts'
-import { describeExit, mainFile, startArguments, startNode } from './start-node.ts'
+import { notReadyReason, wrongTokenError } from './probes.ts'
+import { describeExit, mainFile, type SupervisedNode, startNode, stopTimeoutMs } from './start-node.ts'
+import { canType, readTypedLines } from './typed-lines.ts'
 
-/** How long a node may take to stop before it is killed, in milliseconds. */
-const stopTimeoutMs = 20_000
 const readinessPollIntervalMs = 200
 const notReadyReportIntervalMs = 5000
 
@@ -39,19 +53,6 @@ type RunOptions = DevOptions & {
   readonly threads?: number
   /** Origins to add to `http.cors.origins` in the cluster's file. */
   readonly cors?: readonly string[]
-}
-
-/** A node whose process `trivet dev` supervises. */
-type SupervisedNode = {
-  readonly node: DevNode
-  process: NodeProcess | undefined
-  /** The last line that the node printed on standard error. */
-  lastStderrLine: string
-  /**
-   * The state is `down` after the node's process has exited. `trivet dev` never restarts a node. So if a node
-   * that was down is ready again, the user has started it, and the state becomes `restartedByHand`.
-   */
-  state: 'starting' | 'ready' | 'down' | 'restartedByHand'
 }
 
 /**
@@ -71,8 +72,11 @@ export async function dev(options: RunOptions): Promise<number> {
     for (const { data } of plan.nodes) await refuseIfClaimed(data, nodePidPath(data))
     throw error
   }
+  bypassProxyFor(plan.nodes.map(({ http }) => http))
+  if (!hasClusterFile) await checkFileSystem(options.data, '--data')
   const releaseDirectory = await claimDirectory(options.data, files.pidPath)
   try {
+    await hideFromGit(plan, options.data)
     const secret = await createMissingFiles(plan, hasClusterFile, { ...options, history: defaultHistory })
     await allowOrigins(files.configPath, options.cors ?? [])
     return await new DevCluster(plan, files, options, secret).run()
@@ -88,6 +92,8 @@ class DevCluster {
   readonly #secret: string
   readonly #nodes: readonly SupervisedNode[]
   readonly #threadCount: number
+  readonly #ready = Promise.withResolvers<void>()
+  readonly #faults: ManualFaults
   #isStopping = false
   #hasBeenReady = false
 
@@ -103,10 +109,27 @@ class DevCluster {
       lastStderrLine: '',
       state: 'starting',
     }))
+    this.#faults = new ManualFaults({
+      nodes: this.#nodes,
+      tokenPath: files.tokenPath,
+      ready: this.#ready.promise,
+      isStopping: () => this.#isStopping,
+      startNode: (supervised) => this.#startNode(supervised),
+    })
   }
 
   async run(): Promise<number> {
     ignoreOutputErrors()
+    await using _faultServer = await serveFaults(this.#options.data, (line) => this.#answerFault(line))
+    if (canType())
+      readTypedLines(
+        (line) => void this.#answerFault(line),
+        (error) =>
+          printLine(
+            `This terminal cannot be read, so give faults from another shell: ${error.message}`,
+            'stderr',
+          ),
+      )
     const stopRequest = waitForStopRequest({
       onSecondInterrupt: () => {
         for (const { process } of this.#nodes) void process?.end('SIGKILL')
@@ -138,6 +161,14 @@ class DevCluster {
     return Math.max(status, await this.#stop())
   }
 
+  async #answerFault(line: string): Promise<FaultAnswer> {
+    const answer = await this.#faults.answer(line)
+    if (this.#isStopping) return { isDone: false, text: 'The cluster is stopping.' }
+    // The answer stands out, because the nodes print many lines during a fault.
+    printLine(`\n${styleText('bold', answer.text)}\n`, 'stdout')
+    return answer
+  }
+
   /** Returns the Redis address of a node, or undefined without `--redis-port`. */
   #redisAddressOf(node: DevNode): string | undefined {
     const { redisPort, host } = this.#options
@@ -156,6 +187,8 @@ class DevCluster {
 
   #startNode(supervised: SupervisedNode): void {
     const { node } = supervised
+    supervised.state = 'starting'
+    supervised.lastStderrLine = ''
     const process = startNode(node, {
       configPath: this.#files.configPath,
       threads: this.#threadCount,
@@ -176,15 +209,25 @@ class DevCluster {
   async #onExit(supervised: SupervisedNode, process: NodeProcess, exit: ExitStatus): Promise<void> {
     if (this.#isStopping) return
     supervised.state = 'down'
+    // The answer to the user's fault reports this exit.
+    if (process.isEndExpected && (exit.code === 0 || exit.signal === 'SIGKILL')) return
     const { node } = supervised
     // Mention the log only if it exists. A node that fails because of its configuration exits before it
     // creates the log.
     const logHint = existsSync(logPath(node.data)) ? `; its log is ${logPath(node.data)}` : ''
     const reasonText = await this.#lastErrorText(supervised, process.pid)
-    printLine(`${node.id} ${describeExit(exit)}${logHint}.${reasonText} Bring it back with:`, 'stderr')
-    printLine(`  ${this.#restartCommand(node)}`, 'stderr')
+    this.#reportEnd(node, `${node.id} ${describeExit(exit)}${logHint}.${reasonText}`)
     if (this.#hasBeenReady && this.#runningNodes().length === 0)
       printLine('No node is left running.', 'stderr')
+  }
+
+  #reportEnd({ id }: DevNode, text: string): void {
+    // If no node could be started, this process ends, and cannot restart any.
+    const canRestart = this.#hasBeenReady || this.#runningNodes().length > 0
+    printLine(
+      canRestart ? `${text} Bring it back with:\n  ${this.#faultCommand(`restart ${id}`)}` : text,
+      'stderr',
+    )
   }
 
   /**
@@ -203,21 +246,10 @@ class DevCluster {
     }
   }
 
-  /** Returns the shell command that restarts a node from the current directory. */
-  #restartCommand(node: DevNode): string {
-    const { configPath, tokenPath } = this.#files
-    const environment = environmentOf(this.#plan, node, this.#options.host, '')
-    const variableAssignments = Object.entries(environment).map(([name, value]) =>
-      name === adminTokenVariable
-        ? `${name}="${tokenReadingExpression(tokenPath)}"`
-        : `${name}=${shellWord(value)}`,
-    )
-    const commandWords = [
-      shortPath(process.execPath),
-      shortPath(mainFile),
-      ...startArguments(node, configPath, { threads: this.#threadCount, redis: this.#redisAddressOf(node) }),
-    ]
-    return [...variableAssignments, ...commandWords.map(shellWord)].join(' ')
+  /** Returns the shell command that gives this cluster a fault from the current directory. */
+  #faultCommand(request: string): string {
+    const { data } = this.#options
+    return `${faultProgram()} ${request}${data === defaultDataDirectory ? '' : ` --data ${shellWord(data)}`}`
   }
 
   #runningNodes(): readonly SupervisedNode[] {
@@ -266,10 +298,7 @@ class DevCluster {
     await using client = connect({ endpoints: urls, token: this.#secret })
     await client.me().catch((error: unknown) => {
       const isRefused = error instanceof TrivetError && error.code === 'unauthenticated'
-      if (!isRefused) throw error
-      throw new Error(
-        `The cluster rejects the token in ${this.#files.tokenPath}: it was rotated or revoked. Put a valid admin token into that file.`,
-      )
+      throw isRefused ? wrongTokenError(this.#files.tokenPath) : error
     })
     const { keyValue } = this.#options
     if (keyValue.length > 0) {
@@ -278,6 +307,7 @@ class DevCluster {
     }
     const { leader } = await client.cluster()
     this.#printReadyBanner(readyNodes, leader)
+    this.#ready.resolve()
   }
 
   #printReadyBanner(readyNodes: readonly DevNode[], leader: string | undefined): void {
@@ -309,6 +339,9 @@ class DevCluster {
         printLine(`  redis://default:${tokenReadingExpression(tokenPath)}@${redisAddress}`, 'stdout')
       printLine('', 'stdout')
     }
+    printLine('To break it: kill, pause, isolate or restart a node or the leader, and then heal.', 'stdout')
+    printLine(canType() ? 'Type "pause leader" here, or run in another shell:' : 'For example:', 'stdout')
+    printLine(`\n  ${this.#faultCommand('pause leader')}\n`, 'stdout')
     printLine('Ctrl-C stops the cluster; its data is kept.', 'stdout')
   }
 
@@ -338,16 +371,15 @@ class DevCluster {
       await sleep(readinessPollIntervalMs)
       for (const supervised of this.#nodes) {
         const { node, state } = supervised
-        if (state === 'down' && (await notReadyReason(node)) === undefined) {
+        if (state === 'down' && (await notReadyReason(node)) === undefined && supervised.state === 'down') {
           supervised.state = 'restartedByHand'
           printLine(`${node.id} is back and ready.`, 'stdout')
         } else if (state === 'restartedByHand' && !(await isReachable(node.http))) {
           supervised.state = 'down'
-          printLine(
-            `${node.id}, which was started by hand, has ended; its log is ${logPath(node.data)}. Bring it back with:`,
-            'stderr',
+          this.#reportEnd(
+            node,
+            `${node.id}, which was started by hand, has ended; its log is ${logPath(node.data)}.`,
           )
-          printLine(`  ${this.#restartCommand(node)}`, 'stderr')
         }
       }
     }
@@ -381,22 +413,12 @@ class DevCluster {
   }
 }
 
-/** The reason why a node is not ready; undefined when it is ready. */
-async function notReadyReason(node: DevNode): Promise<string | undefined> {
-  try {
-    const response = await fetch(`${node.http}/readyz`, { signal: AbortSignal.timeout(1000) })
-    if (response.ok) {
-      await response.body?.cancel()
-      return undefined
-    }
-    const { detail } = Object(await response.json()) as { detail?: unknown }
-    return typeof detail === 'string' ? detail : `it answers ${response.status}`
-  } catch (error) {
-    // The request fails if the node does not listen yet, or is too slow. Return that error as the reason why
-    // the node is not ready.
-    const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error
-    return cause instanceof Error ? cause.message : String(cause)
-  }
+/** How the user can run `trivet fault` in this directory, to judge by how this process was started. */
+function faultProgram(): string {
+  if (process.env['npm_lifecycle_script']?.includes('scripts/trivet.ts')) return 'npm run -s fault --'
+  const [, script = ''] = process.argv
+  if (basename(script) === 'trivet') return `${script.includes('node_modules') ? 'npx ' : ''}trivet fault`
+  return `${shellWord(shortPath(process.execPath))} ${shellWord(shortPath(mainFile))} fault`
 }
 
 function printLine(line: string, streamName: 'stdout' | 'stderr'): void {

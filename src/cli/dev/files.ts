@@ -1,7 +1,7 @@
 // The files of `trivet dev`, which the first start creates and later starts reuse. This module also checks
 // that the ports are free.
 
-import { mkdir, readFile } from 'node:fs/promises'
+import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseDocument } from 'yaml'
 
@@ -11,6 +11,7 @@ import { parseToken } from '../client/connection.ts'
 import { readIfExists } from '../input.ts'
 import { newSecret, writeDurably } from '../server/new-files.ts'
 import { checkCanListen } from '../server/ports.ts'
+import { controlFileName } from './fault-channel.ts'
 import {
   adminTokenVariable,
   checkRedisPorts,
@@ -71,6 +72,33 @@ export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options
       : { portHint: `choose others with ${portFlag}`, hostHint: 'choose another with --host' }
     await checkCanListen({ host, port }, listenerName, hints)
   }
+  const { host, redisPort } = options
+  if (redisPort === undefined) return
+  const hints = { portHint: 'choose others with --redis-port', hostHint: 'choose another with --host' }
+  for (const [index, { id }] of plan.nodes.entries())
+    await checkCanListen({ host, port: redisPort + index }, `Redis protocol of ${id}`, hints)
+}
+
+/**
+ * Keeps the cluster's secrets and data out of git. It names them one by one, because the directory may hold
+ * the project's own files too. `cluster.yml` is among them, because it is useless without the secrets.
+ */
+export async function hideFromGit(plan: DevPlan, data: string): Promise<void> {
+  const files = ['*.token', 'admin.token.new', 'cluster.yml', 'dev.pid', controlFileName, 'lock/']
+  const path = join(data, '.gitignore')
+  const text = await readIfExists(path)
+  const missingLines = [
+    ...(text === undefined ? ['.gitignore'] : []),
+    ...files,
+    ...plan.nodes.map(({ id }) => `${id}/`),
+  ]
+    .map((name) => `/${name}`)
+    .filter((line) => !text?.split(/\r?\n/).includes(line))
+  if (missingLines.length > 0)
+    await appendFile(
+      path,
+      `${text ? '\n' : ''}# The secrets and data of trivet dev.\n${missingLines.join('\n')}\n`,
+    )
 }
 
 /**

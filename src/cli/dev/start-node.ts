@@ -11,8 +11,26 @@ import type { DevNode } from './plan.ts'
  */
 export const mainFile = join(import.meta.dirname, `../main${extname(import.meta.filename)}`)
 
+const preloadUrl = new URL(`isolation-preload${extname(mainFile)}`, import.meta.url)
+
+/** How long a node may take to stop before it is killed, in milliseconds. */
+export const stopTimeoutMs = 20_000
+
+/** A node whose process `trivet dev` supervises. */
+export type SupervisedNode = {
+  readonly node: DevNode
+  process: NodeProcess | undefined
+  /** The last line that the node printed on standard error. */
+  lastStderrLine: string
+  /**
+   * The state is `down` after the node's process has exited. If such a node is ready again, the user has run
+   * `trivet start`, and the state becomes `restartedByHand`.
+   */
+  state: 'starting' | 'ready' | 'down' | 'restartedByHand'
+}
+
 /** The arguments that start one node. */
-export function startArguments(
+function startArguments(
   node: DevNode,
   configPath: string,
   { threads, redis }: { readonly threads?: number | undefined; readonly redis?: string | undefined } = {},
@@ -36,7 +54,7 @@ export function startNode(
   },
 ): NodeProcess {
   return new NodeProcess({
-    args: [mainFile, ...startArguments(node, options.configPath, options)],
+    args: [`--import=${preloadUrl}`, mainFile, ...startArguments(node, options.configPath, options)],
     // Always log to a file, even in a container, because `trivet dev` shows the node's readable lines, and
     // looks for its last error in that file.
     env: { ...allocatorSettings, ...process.env, ...options.environment, TRIVET_LOG_OUTPUT: 'file' },

@@ -1,0 +1,31 @@
+// Finds out whether a file system can hold a node's files. Windows drives in WSL and the shared folders of
+// virtual machines cannot, and their own errors do not say so.
+
+import { link, mkdir, mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { hasCode } from '../../store/disk/disk.ts'
+import { syncDirectory } from '../output.ts'
+
+/** Creates the directory if necessary. Rejects with a message that names `flag` if its file system is unfit. */
+export async function checkFileSystem(directory: string, flag: string): Promise<void> {
+  const unfitError = (reason: string, cause?: unknown) =>
+    new Error(
+      `The file system of ${directory} cannot hold a node's files, because it ${reason}: choose a directory on a local disk with ${flag} (in WSL, one outside /mnt).`,
+      { cause },
+    )
+  const explain = (reason: string) => (error: unknown) => {
+    const isUnsupported = ['EPERM', 'EINVAL', 'ENOTSUP', 'ENOSYS'].some((code) => hasCode(error, code))
+    throw isUnsupported ? unfitError(reason, error) : error
+  }
+  await mkdir(directory, { recursive: true, mode: 0o700 })
+  const probeDirectory = await mkdtemp(join(directory, 'probe-'))
+  try {
+    const file = join(probeDirectory, 'file')
+    await writeFile(file, '', { mode: 0o600 })
+    if (((await stat(file)).mode & 0o007) !== 0) throw unfitError('opens every file to all users')
+    await link(file, join(probeDirectory, 'link')).catch(explain('has no hard links'))
+    await syncDirectory(probeDirectory).catch(explain('cannot sync a directory'))
+  } finally {
+    await rm(probeDirectory, { recursive: true, force: true })
+  }
+}
