@@ -2,15 +2,19 @@
 // results at the end.
 
 import { once } from 'node:events'
-import { rmSync } from 'node:fs'
+import { rmSync, statfsSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
+import { spaceThresholds } from '../../node/monitoring/free-space.ts'
 import { History } from '../linearizability/history.ts'
 import { checkInThread } from './checks/check-thread.ts'
-import { measureCpuWait, overloadNotes } from './checks/conclusion.ts'
+import { overloadNotes } from './checks/conclusion.ts'
+import { CpuWaitMeter } from './checks/cpu-wait.ts'
 import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
 import { RoleObserver } from './checks/observer.ts'
 import { fetchAllReplicaContents } from './checks/replicas.ts'
-import type { RunFindings, StepRecord } from './checks/verdict.ts'
+import { excuseInterference, interferencePollMs, UserAccess } from './checks/user-access.ts'
+import { formatMiB, type RunFindings, type StepRecord } from './checks/verdict.ts'
 import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
@@ -33,6 +37,9 @@ import { type CommandRecord, runCommand } from './user-command.ts'
 
 /** The run was stopped before its clients had started, so there is nothing to check. */
 export class StoppedAtStartError extends Error {}
+
+/** The run could not be carried out, so it says nothing about Trivet's guarantees. */
+export class RunFailedError extends Error {}
 
 /** How long a stopped run may still use its cluster, and then search its history. */
 const stopGraceMs = { cluster: 4000, search: 2000 }
@@ -69,6 +76,8 @@ const internalErrorPattern = /^\S+ error a (request|stream|stream of keys|comman
  */
 export async function runChaos(options: RunOptions, listener: RunListener): Promise<ChaosOutcome> {
   const { nodes, seed, main, threads, signal } = options
+  const [spaceNote] = lowSpaceNotes()
+  if (spaceNote !== undefined) throw new RunFailedError(spaceNote)
   listener.onPhase(`starting ${nodes} nodes`)
   // The disk hook is built only if a fault needs it, because it intercepts every disk call of the nodes.
   const needsDiskHook =
@@ -101,7 +110,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   })
   const run = new ChaosRun(cluster, options, listener)
   const startedAt = new Date()
-  const cpuWaitSoFar = measureCpuWait()
+  using cpuWaitMeter = new CpuWaitMeter(cluster)
   const { findings, durationMs } = await run.execute(faultNames).catch((error: unknown) => {
     if (error instanceof StoppedAtStartError) {
       cluster.keepsFiles = false
@@ -109,19 +118,22 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     }
     const lines = [
       messageOf(error),
-      ...overloadNotes(cpuWaitSoFar()),
+      ...lowSpaceNotes(),
+      ...overloadNotes(cpuWaitMeter.read()),
       `Data and logs of the nodes: ${cluster.directory}`,
     ]
-    throw new Error(lines.join('\n'), { cause: error })
+    throw new RunFailedError(lines.join('\n'), { cause: error })
   })
-  const cpuWaitShare = cpuWaitSoFar()
+  const cpuWait = cpuWaitMeter.read()
+  for (const note of lowSpaceNotes()) listener.log(note)
   const checkMs = Math.max(profileOf(options).checkMs, durationMs / 2)
   listener.onPhase(`checking the history, for at most ${Math.round(checkMs / 1000)} s`)
   await cluster[Symbol.asyncDispose]()
-  const violations = await checkInThread(
+  const failedChecks = await checkInThread(
     findings,
     Promise.race([delay(checkMs, undefined, { ref: false }), afterAbort(signal, stopGraceMs.search)]),
   )
+  const violations = excuseInterference(failedChecks, run.userAccess.interference)
   const { events, steps, replicas, listingsAndWatches, repairs, peakMemoryBytes } = findings
   const isWorthExamining = violations.some(({ type }) => type !== 'undecided')
   const keepsFiles = isWorthExamining || process.env['TRIVET_TEST_KEEP'] !== undefined
@@ -138,7 +150,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     steps,
     roleChanges: run.observer.roleChanges,
     violations,
-    cpuWaitShare,
+    ...cpuWait,
     replicas,
     listingsAndWatches,
     repairs,
@@ -146,6 +158,15 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     abandonedRequestCount: run.abortingClients.abandonedCount,
     keptDirectory: keepsFiles ? cluster.directory : undefined,
   }
+}
+
+/** One note if the nodes' disk is so full that they refuse writes, and otherwise none. */
+function lowSpaceNotes(): readonly string[] {
+  const { bavail, bsize } = statfsSync(tmpdir())
+  if (bavail * bsize >= spaceThresholds.low) return []
+  return [
+    `${tmpdir()} has ${formatMiB(bavail * bsize)} free, but nodes refuse writes below ${formatMiB(spaceThresholds.low)}: set TMPDIR to a directory with more disk space.`,
+  ]
 }
 
 /** Resolves `ms` milliseconds after the signal has aborted, and never without a signal. */
@@ -170,6 +191,7 @@ function compareNodeIds(one: string, other: string): number {
 
 class ChaosRun {
   userCommandRecord: CommandRecord | undefined
+  readonly userAccess: UserAccess
   readonly observer: RoleObserver
   readonly abortingClients: AbortingClients
   readonly #cluster: ProcessCluster
@@ -197,6 +219,7 @@ class ChaosRun {
     this.#options = options
     this.#listener = listener
     const now = () => this.#now()
+    this.userAccess = new UserAccess(cluster)
     this.observer = new RoleObserver(cluster, now)
     const { seed, clients, rate } = options
     const { largeKeyScale, pauseFactor } = profileOf(options)
@@ -252,6 +275,7 @@ class ChaosRun {
     for (const id of cluster.ids) cluster.start(id)
     await cluster.waitUntilAllServe(recoverySeconds)
     const initialResources = await resourcesOf(cluster, 'n1')
+    await this.userAccess.open()
     this.#startTime = performance.now()
     if (this.#options.command === undefined) {
       this.#listener.onPhase('writing the first keys')
@@ -276,7 +300,14 @@ class ChaosRun {
       new Auditor(this.#cluster).start(this.#clientLoops)
       this.abortingClients.start(this.#clientLoops)
     }
+    this.#clientLoops.add(
+      'interference',
+      interferencePollMs / profileOf(this.#options).pauseFactor,
+      ({ signal }) => this.userAccess.findInterference(signal),
+    )
+    const { token, tokenPath } = this.userAccess
     this.#listener.onClientsStarted({
+      dashboard: { url: cluster.url('n1'), token, tokenPath },
       now: () => this.#now(),
       plannedEndMs,
       events: this.#history.events,
@@ -290,6 +321,12 @@ class ChaosRun {
     await Promise.all([this.#workload.stop(), this.#clientLoops.stop()])
     if (this.#hasEnded) return undefined
     this.#clientsStoppedAtMs = this.#now()
+    // A cluster that cannot answer this fails the final checks too, which say more.
+    await this.userAccess
+      .close()
+      .catch((error: unknown) =>
+        this.#listener.log(`could not close the dashboard's access: ${messageOf(error)}`),
+      )
     this.#listener.onPhase('reading everything through every node')
     return this.#runFinalChecks(initialResources)
   }
@@ -349,10 +386,11 @@ class ChaosRun {
     await using redisBalancer = await startRedisBalancer(() =>
       cluster.ids.filter((id) => cluster.state(id) === 'up').map((id) => cluster.node(id).redisPort),
     )
-    const redisUrl = `redis://default:${cluster.token}@${host}:${redisBalancer.port}`
+    const { token } = this.userAccess
+    const redisUrl = `redis://default:${token}@${host}:${redisBalancer.port}`
     const env = {
       TRIVET_ENDPOINTS: cluster.urls.join(','),
-      TRIVET_TOKEN: cluster.token,
+      TRIVET_TOKEN: token,
       TRIVET_REDIS_URL: redisUrl,
       REDIS_URL: redisUrl,
     }

@@ -8,8 +8,8 @@ import { serializeHistory } from '../linearizability/history.ts'
 import { conclusionOf } from './checks/conclusion.ts'
 import { reportPage } from './report/page.ts'
 import { Progress } from './report/progress.ts'
-import { summaryOf } from './report/summary.ts'
-import { runChaos, StoppedAtStartError } from './run.ts'
+import { lastLineOf, summaryOf } from './report/summary.ts'
+import { RunFailedError, runChaos, StoppedAtStartError } from './run.ts'
 import type { RunOptions } from './types.ts'
 import { statusOfSignal } from './user-command.ts'
 
@@ -50,10 +50,15 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
   const outcome = await runChaos({ ...options, signal: stopController.signal }, progress)
     .catch((error: unknown) => {
       if (error instanceof StoppedAtStartError) return undefined
+      if (error instanceof RunFailedError) return error
       throw error
     })
     .finally(() => progress.end())
   if (outcome === undefined) return statusOfSignal(stopController.signal.reason)
+  if (outcome instanceof RunFailedError) {
+    process.stderr.write(`${outcome.message}\n`)
+    return exitStatusByConclusion.undecided
+  }
   output.write(summaryOf(outcome))
   await writeFile(report, reportPage(outcome))
   output.write(`report: ${resolve(report)}\n`)
@@ -61,6 +66,7 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
     await writeFile(history, serializeHistory(outcome.events))
     output.write(`history: ${resolve(history)}\n`)
   }
+  output.write(lastLineOf(outcome))
   return outcome.command?.exitStatus ?? exitStatusByConclusion[conclusionOf(outcome).type]
 }
 

@@ -1,6 +1,7 @@
 // The options, the progress and the outcome of a chaos run.
 
 import type { HistoryEvent } from '../linearizability/history.ts'
+import type { CpuWait } from './checks/cpu-wait.ts'
 import type { RoleChange } from './checks/observer.ts'
 import type { ReplicaContents } from './checks/replicas.ts'
 import type { RunFindings, StepRecord, Violation } from './checks/verdict.ts'
@@ -42,6 +43,8 @@ export type RunListener = {
 }
 
 export type LiveRunView = {
+  /** The address of a node, and the user's token for its dashboard. */
+  readonly dashboard: { readonly url: string; readonly token: string; readonly tokenPath: string }
   /** Milliseconds since the run began. */
   readonly now: () => number
   /** When the clients are planned to stop. A slow recovery delays that. */
@@ -53,7 +56,9 @@ export type LiveRunView = {
   readonly describeCurrentFault: () => string | undefined
 }
 
-export type ChaosOutcome = Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 'peakMemoryBytes'> & {
+type Measurements = CpuWait & Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 'peakMemoryBytes'>
+
+export type ChaosOutcome = Measurements & {
   readonly options: RunOptions
   readonly faults: readonly string[]
   readonly skippedFaults?: readonly SkippedFaults[]
@@ -67,8 +72,6 @@ export type ChaosOutcome = Pick<RunFindings, 'listingsAndWatches' | 'repairs' | 
   readonly roleChanges: readonly RoleChange[]
   /** All checks that did not pass. `conclusionOf` says what they mean. */
   readonly violations: readonly Violation[]
-  /** The share of the run in which the clients waited for a processor. */
-  readonly cpuWaitShare: number
   readonly replicas: readonly ReplicaContents[]
   /** The number of requests that clients abandoned on purpose. */
   readonly abandonedRequestCount: number

@@ -3,6 +3,7 @@
 import { expect, it } from 'vitest'
 import { runChaos, StoppedAtStartError } from '../../../src/testing/chaos/run.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
+import { trivet } from '../../support/cli-process.ts'
 import { mainFile } from '../../support/executable.ts'
 import { createProcessCluster, defaultThreads } from '../../support/process-cluster.ts'
 
@@ -36,6 +37,29 @@ it.concurrent.each([defaultThreads, 0])(
     expect(outcome.keptDirectory).toBeUndefined()
   },
 )
+
+it("a command that deletes the run's keys one by one leaves the run undecided, and keeps its exit status", async () => {
+  const cleanup = `
+    const url = process.env.TRIVET_ENDPOINTS.split(',')[0] + '/v1/stores/chaos/keys/hits'
+    const headers = { authorization: 'Bearer ' + process.env.TRIVET_TOKEN }
+    while (!(await fetch(url, { method: 'HEAD', headers })).ok) await new Promise((done) => setTimeout(done, 100))
+    await fetch(url, { method: 'DELETE', headers })
+    process.exit(7)`
+  const { status, stderr } = await trivet([
+    'chaos',
+    '--faults',
+    'none',
+    '--',
+    process.execPath,
+    '-e',
+    cleanup,
+  ])
+  expect(stderr).toMatch(
+    /dashboard: http:\S+\/ui#token=\$\(cat .*as long as they ran.*undecided: Your command/s,
+  )
+  expect(stderr).not.toContain('VIOLATION')
+  expect(status).toBe(7)
+})
 
 it('a chaos run that is stopped while its nodes start ends without waiting for them', async () => {
   const options = {

@@ -1,9 +1,12 @@
 // Tells a violation of Trivet's guarantees from an unfinished check and from an overloaded machine.
 
+import { type CpuWait, describeCpuWait } from './cpu-wait.ts'
 import type { Violation } from './verdict.ts'
 
 /** The machine is overloaded if the clients wait for a processor during more than this share of the run. */
 const maxCpuWaitShare = 0.35
+/** It is also overloaded if the nodes wait more than this many times as long as they run. Idle clients hide that. */
+const maxNodeWaitRatio = 3
 
 /** The violations that a missed deadline can cause. A slow machine never excuses any other. */
 const deadlineTypes: ReadonlySet<Violation['type']> = new Set(['not-recovered', 'unavailable', 'leak'])
@@ -15,39 +18,28 @@ export type Conclusion = {
   readonly notes: readonly string[]
 }
 
-/**
- * Starts a measurement. The returned function gives the share of the time since then in which this process had
- * work, but no processor. Unlike the load average, that share also shows the CPU limit of a container.
- */
-export function measureCpuWait(): () => number {
-  const loopAtStart = performance.eventLoopUtilization()
-  const cpuAtStart = process.cpuUsage()
-  return () => {
-    const { active, idle } = performance.eventLoopUtilization(loopAtStart)
-    const { user, system } = process.cpuUsage(cpuAtStart)
-    return Math.max(0, active - (user + system) / 1000) / Math.max(1, active + idle)
-  }
-}
-
 /** One note if the machine was overloaded, and otherwise none. */
-export function overloadNotes(cpuWaitShare: number): readonly string[] {
-  if (cpuWaitShare <= maxCpuWaitShare) return []
-  return [
-    `The machine was overloaded: the clients waited for a processor ${Math.round(100 * cpuWaitShare)} % of the time, so the times say little about Trivet.`,
-  ]
+export function overloadNotes(wait: CpuWait): readonly string[] {
+  if (wait.cpuWaitShare <= maxCpuWaitShare && (wait.nodeWaitRatio ?? 0) <= maxNodeWaitRatio) return []
+  return [`The machine was overloaded: ${describeCpuWait(wait)}, so the times say little about Trivet.`]
 }
 
-export function conclusionOf({
-  violations,
-  cpuWaitShare,
-}: {
-  readonly violations: readonly Violation[]
-  readonly cpuWaitShare: number
-}): Conclusion {
-  const notes = overloadNotes(cpuWaitShare)
+type CheckedRun = CpuWait & { readonly violations: readonly Violation[] }
+
+/** The violations that are Trivet's fault. */
+export function realViolationsOf(outcome: CheckedRun): readonly Violation[] {
+  const isOverloaded = overloadNotes(outcome).length > 0
+  return outcome.violations.filter(
+    ({ type }) => type !== 'undecided' && !(isOverloaded && deadlineTypes.has(type)),
+  )
+}
+
+export function conclusionOf(outcome: CheckedRun): Conclusion {
+  const { violations } = outcome
+  const notes = overloadNotes(outcome)
   if (violations.length === 0) return { type: 'passed', headline: 'No violation', notes }
   const decided = violations.filter(({ type }) => type !== 'undecided')
-  const { length } = decided.filter(({ type }) => notes.length === 0 || !deadlineTypes.has(type))
+  const { length } = realViolationsOf(outcome)
   if (length > 0)
     return { type: 'violated', headline: `${length} violation${length === 1 ? '' : 's'}`, notes }
   if (decided.length > 0) {

@@ -59,7 +59,8 @@ export class MemoryAndRepairMonitor {
   }
 }
 
-function readIfExists(path: string): string | undefined {
+/** Undefined if the file, or the process that a file of `/proc` describes, is gone. */
+export function readIfExists(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {

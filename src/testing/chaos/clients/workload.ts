@@ -94,16 +94,22 @@ export class Workload {
       .values()
     const writerLoops = Array.from({ length: 8 }, async (_, clientIndex) => {
       for (const { key, bytes, node } of writes) {
-        await eventually(`${key} to be written`, () =>
-          this.#recordRestCall(`first-${clientIndex + 1}`, node, {
-            type: 'set',
-            key,
-            value: newValue(bytes),
-          }),
+        await eventually(
+          () => `${key} to be written; the last error was ${this.#lastErrorReason()}`,
+          () =>
+            this.#recordRestCall(`first-${clientIndex + 1}`, node, {
+              type: 'set',
+              key,
+              value: newValue(bytes),
+            }),
         )
       }
     })
     await Promise.all(writerLoops)
+  }
+
+  #lastErrorReason(): string | undefined {
+    return this.#history.events.findLast((event) => 'reason' in event)?.reason
   }
 
   start(): void {

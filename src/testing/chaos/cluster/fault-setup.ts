@@ -20,6 +20,8 @@ function variableReference(name: string): string {
 
 export const adminToken = { name: 'admin', admin: true, secret: variableReference('TRIVET_ADMIN_TOKEN') }
 
+export const runTokenName = 'chaos'
+
 /** The settings that a cluster with fault injection adds to its `cluster.yml`. */
 export const faultSettings = {
   cluster: 'chaos',
@@ -36,7 +38,7 @@ export const faultSettings = {
     [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
   },
   tokens: [
-    adminToken,
+    { ...adminToken, name: runTokenName },
     { name: 'aborting', stores: [storeName], secret: variableReference('CHAOS_ABORTING_TOKEN') },
   ],
 }

@@ -6,6 +6,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
 import { loadPeerKey } from '../../../node/libp2p/peer-key.ts'
+import { bypassProxyFor } from '../../../runtime/no-proxy.ts'
 import { NodeProcess, type NodeState } from '../../../runtime/node-process.ts'
 import { type Client, connect } from '../../../sdk/index.ts'
 import { eventually } from '../../eventually.ts'
@@ -99,6 +100,7 @@ export class ProcessCluster implements AsyncDisposable {
 
   /** Prepares a cluster without starting it. */
   static async create(options: ProcessClusterOptions): Promise<ProcessCluster> {
+    bypassProxyFor([`http://${host}`])
     const prefix = options.faults === undefined ? 'trivet-test-' : 'trivet-chaos-'
     const cluster = new ProcessCluster(await mkdtemp(join(tmpdir(), prefix)), options)
     try {

@@ -1,6 +1,7 @@
 // Shows the progress of a chaos run. On a terminal it updates one status line; otherwise it prints a line
 // every few seconds.
 
+import { shellWord } from '../../../protocol/shell-word.ts'
 import type { LiveRunView, RunListener, RunOptions } from '../types.ts'
 
 const updateIntervalMs = { terminal: 250, elsewhere: 5000 }
@@ -38,6 +39,9 @@ export class Progress implements RunListener {
   }
 
   onClientsStarted(view: LiveRunView): void {
+    const { url, token, tokenPath } = view.dashboard
+    // Output that goes to no terminal may be a log, which must not contain a secret.
+    this.log(`dashboard: ${url}/ui#token=${this.#output.isTTY ? token : `$(cat ${shellWord(tokenPath)})`}`)
     this.#view = view
     clearInterval(this.#timer)
     // Show no status line if the user's command runs, because the line would overwrite that command's output.

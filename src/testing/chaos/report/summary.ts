@@ -1,7 +1,8 @@
 // Summarizes the result of a chaos run as text for a terminal.
 
 import type { HistoryEvent } from '../../linearizability/history.ts'
-import { conclusionOf } from '../checks/conclusion.ts'
+import { conclusionOf, realViolationsOf } from '../checks/conclusion.ts'
+import { describeCpuWait } from '../checks/cpu-wait.ts'
 import { formatMiB, isWriteResult, longestWriteGapMs } from '../checks/verdict.ts'
 import { hasProcfs } from '../cluster/local-nodes.ts'
 import { describeSkipped } from '../faults/selection.ts'
@@ -95,6 +96,23 @@ export function commandSummary({ exitStatus, endedAtMs }: CommandRecord, faults:
   return `The command exited with status ${exitStatus} after ${formatSeconds(endedAtMs)}${faultCountText}.`
 }
 
+/**
+ * What the exit status of the user's command hides: a violation, or that the command has missed the faults.
+ * Empty if there is neither.
+ */
+export function lastLineOf(outcome: ChaosOutcome): string {
+  const { command, faults, options } = outcome
+  if (command === undefined) return ''
+  const types = new Set(realViolationsOf(outcome).map(({ type }) => type))
+  if (types.size > 0)
+    return `VIOLATION in Trivet: ${[...types].join(', ')}. The exit status ${command.exitStatus} is that of your command.\n`
+  const missedCount = faultsNeverInjected(outcome).length
+  if (missedCount === 0 || command.endedAtMs > options.seconds * 1000) return ''
+  const missed =
+    missedCount === faults.length ? 'any fault' : `${missedCount} of the ${faults.length} kinds of fault`
+  return `Your command ended before it met ${missed}: make it run longer, for example in a loop.\n`
+}
+
 /** The command that repeats the run. It leaves no setting to a default. */
 export function reproductionCommandOf({ options, faults, skippedFaults = [] }: ChaosOutcome): string {
   const { seconds, seed, nodes, rate, clients, threads, command } = options
@@ -150,7 +168,7 @@ export function summaryOf(outcome: ChaosOutcome): string {
         ]),
     `${steps.length} steps on ${options.nodes} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed};${replicas.length === 0 ? '' : ` ${keyCount} keys at the end;`} ${repairs.length} repairs`,
     ...repairs.map(({ node, time, why }) => `  ${node} after ${formatSeconds(time)}: ${why}`),
-    `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}; the clients waited for a processor ${Math.round(100 * outcome.cpuWaitShare)} % of the time`,
+    `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}; ${describeCpuWait(outcome)}`,
     '',
     `${'fault'.padEnd(nameWidth)}  times  recovery (median, longest)  without a write (median, longest)`,
     ...rows.map(

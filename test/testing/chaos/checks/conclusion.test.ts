@@ -3,6 +3,7 @@
 import { expect, it } from 'vitest'
 import { checkInThread } from '../../../../src/testing/chaos/checks/check-thread.ts'
 import { conclusionOf } from '../../../../src/testing/chaos/checks/conclusion.ts'
+import { excuseInterference } from '../../../../src/testing/chaos/checks/user-access.ts'
 import { findViolations, noFindings } from '../../../../src/testing/chaos/checks/verdict.ts'
 import { History } from '../../../../src/testing/linearizability/history.ts'
 
@@ -19,6 +20,21 @@ it.each([
     expect(conclusionOf({ violations, cpuWaitShare }).type).toBe(expected)
   },
 )
+
+it('starving nodes make a run overloaded, even if its clients are idle', () => {
+  const run = { violations: [{ type: 'not-recovered', text: '' }], cpuWaitShare: 0 } as const
+  expect(conclusionOf({ ...run, nodeWaitRatio: 2.9 }).type).toBe('violated')
+  expect(conclusionOf({ ...run, nodeWaitRatio: 3.1 }).type).toBe('overloaded')
+})
+
+it("the user's writes to the run's store explain lost writes, but not replicas that differ", () => {
+  const violations = (['lost-write', 'diverged'] as const).map((type) => ({ type, text: '' }))
+  expect(excuseInterference(violations, new Set())).toEqual(violations)
+  expect(excuseInterference(violations, new Set(['wrote']))).toMatchObject([
+    { type: 'undecided' },
+    { type: 'diverged' },
+  ])
+})
 
 it('a run that was cut short does not pass', () => {
   expect(findViolations({ ...noFindings, isCutShort: true })).toMatchObject([{ type: 'undecided' }])

@@ -6,6 +6,7 @@ import { findViolations, noFindings, type StepRecord } from '../../../../src/tes
 import { drawChart, roundUpToAxisValue } from '../../../../src/testing/chaos/report/chart.ts'
 import { reportPage } from '../../../../src/testing/chaos/report/page.ts'
 import { seriesOf } from '../../../../src/testing/chaos/report/series.ts'
+import { lastLineOf } from '../../../../src/testing/chaos/report/summary.ts'
 import type { ChaosOutcome } from '../../../../src/testing/chaos/types.ts'
 import { OutputLog } from '../../../../src/testing/chaos/user-command.ts'
 import { History } from '../../../../src/testing/linearizability/history.ts'
@@ -147,6 +148,15 @@ describe('the output of a command', () => {
     expect(page).toMatch(/Command output.*first line.*fault 1, kill.*>&[^;]+;failed.*status 3.*fault 1 ends/s)
     expect(page).toContain('href="#line-1"')
     expect(page).toContain('Command failed')
+  })
+
+  it('the last line names a violation, or else the faults that the command has missed', () => {
+    const run = { ...outcome(), command: new OutputLog(() => 9000).finish(0) }
+    expect(lastLineOf(run)).toMatch(/^VIOLATION in Trivet: not-linearizable\. The exit status 0/)
+    const passed = { ...run, violations: [] }
+    expect(lastLineOf(passed)).toBe('')
+    expect(lastLineOf({ ...passed, steps: [] })).toContain('before it met any fault')
+    expect(lastLineOf({ ...passed, steps: steps.slice(1) })).toContain('1 of the 2 kinds')
   })
 
   it('the output log keeps the first and last lines of a long output', () => {
