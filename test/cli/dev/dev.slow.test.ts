@@ -1,10 +1,12 @@
 // Tests `trivet dev` when something is wrong on this machine. test/system/integration/dev.cluster.test.ts
 // tests its normal operation.
 
-import { mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
+import { isReachable } from '../../../src/cli/server/ports.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { onTerminal, temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { freePorts } from '../../support/ports.ts'
 
 it("trivet dev exits with a clear error, instead of crashing, if a node's log file cannot be opened", async () => {
@@ -25,4 +27,19 @@ it('trivet dev refuses a --cors value that is not a web origin', async () => {
     cwd: await temporaryDirectory(),
   })
   expect([status === 0, stderr]).toEqual([false, expect.stringContaining('such as http://localhost:5173')])
+})
+
+it('trivet dev takes typed faults behind a proxy, and leaves no paused node when it is killed', async () => {
+  const cwd = await temporaryDirectory()
+  const port = await freePorts(3)
+  const env = { NODE_USE_ENV_PROXY: '1', HTTP_PROXY: `http://127.0.0.1:${port + 2}`, NO_PROXY: 'localhost' }
+  const dev = onTerminal(['dev', '--nodes', '1', '--http-port', `${port}`, '--p2p-port', `${port + 1}`], {
+    cwd,
+    env,
+  })
+  dev.type('help\npause leader\n')
+  await dev.shows(/Give kill, pause.*Paused n1\./s)
+  expect(await readFile(join(cwd, 'data/.gitignore'), 'utf8')).toContain('/n1/')
+  process.kill(Number(await readFile(join(cwd, 'data/dev.pid'), 'utf8')), 'SIGKILL')
+  await eventually('the node to end', async () => !(await isReachable(`http://127.0.0.1:${port}`)))
 })

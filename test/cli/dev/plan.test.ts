@@ -1,12 +1,19 @@
 // Tests the plans, files and errors of `trivet dev`, without starting a process.
 
+import { execFileSync } from 'node:child_process'
 import { mkdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 
-import { checkPorts, createMissingFiles, devFilesIn, findPlan } from '../../../src/cli/dev/files.ts'
+import {
+  checkPorts,
+  createMissingFiles,
+  devFilesIn,
+  findPlan,
+  hideFromGit,
+} from '../../../src/cli/dev/files.ts'
 import {
   checkRedisPorts,
   clusterFile,
@@ -19,6 +26,7 @@ import {
 import { curlLines } from '../../../src/cli/shell.ts'
 import { shellWord } from '../../../src/protocol/shell-word.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
+import { freePorts } from '../../support/ports.ts'
 
 let data: string
 
@@ -123,6 +131,18 @@ describe('trivet dev, creating its files', () => {
     )
   })
 
+  it("hides its own files from git, and keeps the project's files and rules", async () => {
+    const plan = planCluster(options())
+    await createMissingFiles(plan, false, options())
+    for (const name of ['.gitignore', 'own.csv', 'own.tmp']) await writeFile(join(data, name), '*.tmp')
+    await hideFromGit(plan, data)
+    await hideFromGit(plan, data)
+    const git = (...words: string[]) => execFileSync('git', words, { cwd: data, encoding: 'utf8' })
+    git('init', '-q')
+    expect(git('ls-files', '--others', '--exclude-per-directory=.gitignore')).toBe('.gitignore\nown.csv\n')
+    expect((await readFile(join(data, '.gitignore'), 'utf8')).match(/n1/g)).toHaveLength(1)
+  })
+
   it('creates the missing files after an interrupted first start', async () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
@@ -179,6 +199,9 @@ describe('the port check of trivet dev', () => {
         `Port ${port} on 127.0.0.1 is in use, and the HTTP of n1 needs it: stop the process that uses it, or choose others with --http-port.`,
       )
       await expect(checkPorts(plan, true, taken)).rejects.toThrow(/change it in .*cluster\.yml/)
+      const free = await freePorts(2)
+      const redis = options({ nodes: 1, httpPort: free, p2pPort: free + 1, redisPort: port })
+      await expect(checkPorts(planCluster(redis), true, redis)).rejects.toThrow(/is in use.*--redis-port/)
       await expect(stat(data)).rejects.toThrow('ENOENT')
     } finally {
       server.close()

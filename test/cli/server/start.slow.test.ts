@@ -1,7 +1,7 @@
 // Tests `trivet start` when the node cannot run: it prints one sentence, exits with 1, and changes nothing.
 
 import { once } from 'node:events'
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -111,6 +111,19 @@ describe('a start is refused before anything is changed', () => {
     const at = await setUpNode({ scheme: 'https', more })
     expectRefusal(await start(at), /^The TLS files .*first\.crt and .*second\.key do not fit together: /)
     expect(await readdir(at.data)).toEqual(['peer.key'])
+  })
+
+  it("keeps root's rights on the data of another user, and warns", async () => {
+    const at = await setUpNode({ scheme: 'https', more: 'tls: { cert: private.pem, key: private.pem }\n' })
+    await writeFile(join(at.directory, 'private.pem'), 'no key', { mode: 0o600 })
+    await mkdir(join(at.data, 'lock'))
+    await writeFile(join(at.data, 'lock/CURRENT'), '')
+    const isRoot = process.getuid?.() === 0
+    for (const path of [at.directory, at.data]) await chmod(path, 0o755)
+    if (isRoot) await chown(join(at.data, 'lock/CURRENT'), 65_534, 65_534)
+    const { stderr } = await start(at)
+    expect(stderr).toContain('do not fit together')
+    expect(stderr.includes('chown -R 65534:65534')).toBe(isRoot)
   })
 
   it('refuses to start when --found-without, which skips a node at bootstrap, names this node or an unknown node', async () => {

@@ -48,9 +48,16 @@ function saving(file: string, text: string): string {
   return `cat > ${file} <<'END'\n${text}END\n`
 }
 
+/** Hides who wins an election, and how fast. */
+function withoutElections(output: string): string {
+  return output.replace(/^.* Settled after .*$/gm, (line) =>
+    line.replace(/n\d/g, 'NODE').replace(/[\d.]+ s:/, 'TIME:'),
+  )
+}
+
 /** Hides times, and also revisions, because the README's example has already written to this cluster. */
 function masked(output: string): string {
-  return output
+  return withoutElections(output)
     .replace(/(?<="revision":|revision )\d+/g, 'REVISION')
     .replace(/^\d+ {2}[\dT:.-]+Z/gm, 'REVISION  TIME')
     .trimEnd()
@@ -63,7 +70,7 @@ function stepsOf(page: string): readonly Block[] {
 }
 
 it('the README and the getting-started guide begin with the npm commands that install and start Trivet', () => {
-  const firstCommands = (page: string) => blocksOf(page).find(isRunnable)?.text.replace(/ +#.*/g, '')
+  const firstCommands = (page: string) => blocksOf(page).find(isRunnable)?.text
   expect(firstCommands('README.md')).toBe('npm ci\nnpm start\nnpm test\n')
   expect(firstCommands('docs/getting-started.md')).toBe('npm ci && npm start\n')
 })
@@ -81,7 +88,9 @@ it("the README's curl commands and its program print the output that the page sh
       language === 'ts' ? `${saving('cart.ts', text)}npx node cart.ts\n` : text,
     ),
   )
-  expect(outputs).toEqual(steps.map(({ text, prints }) => prints ?? `${promised(text).join('\n')}\n`))
+  expect(outputs.map(withoutElections)).toEqual(
+    steps.map(({ text, prints }) => withoutElections(prints ?? `${promised(text).join('\n')}\n`)),
+  )
 })
 
 it('the commands in docs/getting-started.md print the output that the page shows', async () => {

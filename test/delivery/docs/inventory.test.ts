@@ -25,6 +25,12 @@ it('every runnable code block in the docs is assigned to a test that runs it, or
   expect(forgotten.map(placeOf), advice).toEqual([])
 })
 
+it('no shell block has a comment, because an interactive zsh takes it for arguments', () => {
+  expect(
+    runnable.filter(({ language, text }) => language === 'sh' && /(^| )# /m.test(text)).map(placeOf),
+  ).toEqual([])
+})
+
 it.each(Object.entries(partsByTest))(
   'each test file that is meant to run code blocks from the docs really loads those blocks: %s',
   (test, parts) => {

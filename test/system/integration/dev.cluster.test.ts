@@ -1,5 +1,5 @@
 // Tests a new user's first run: `trivet dev`, the curl commands that it prints, a node that dies and comes
-// back, and Ctrl-C.
+// back, faults by hand, and Ctrl-C.
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -8,11 +8,48 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
+import { sendFault as fault } from '../../../src/cli/dev/fault-channel.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { DevProcess } from '../../support/dev-process.ts'
+import { mainFile } from '../../support/executable.ts'
 import { freePorts } from '../../support/ports.ts'
 
 const run = promisify(execFile)
+
+async function breakAndHeal({
+  data,
+  base,
+  secret,
+}: {
+  data: string
+  base: number
+  secret: string
+}): Promise<void> {
+  const call = (node: number, { timeout = '20s', ...init }: RequestInit & { timeout?: string } = {}) =>
+    fetch(`http://127.0.0.1:${base + node - 1}/v1/stores/default/keys/split`, {
+      ...init,
+      headers: { authorization: `Bearer ${secret}`, 'trivet-timeout': timeout },
+    })
+  const answer = await fault(data, 'isolate leader')
+  const [, isolated = 0, leader = 0] = /^Isolated n(\d)\..*: n(\d) leads/.exec(answer)?.map(Number) ?? []
+  expect((await call(isolated, { method: 'PUT', body: 'refused', timeout: '200ms' })).status).toBe(503)
+  expect((await call(leader, { method: 'PUT', body: 'accepted' })).ok).toBe(true)
+  expect(await fault(data, 'pause leader')).toContain('nobody leads')
+  await expect(fault(data, 'kill leader')).rejects.toThrow('Nobody leads: name one of n1, n2, n3.')
+  await expect(fault(data, 'kill n1 n2')).rejects.toThrow('with one node')
+  expect(await fault(data, 'heal')).toContain('all nodes are ready')
+  for (const node of [1, 2, 3]) expect(await (await call(node)).text()).toBe('accepted')
+
+  // Only the user who can read the control file gives faults. The admin token is not enough.
+  const control = join(data, 'dev.control')
+  expect((await stat(control)).mode & 0o777).toBe(0o600)
+  const [port] = (await readFile(control, 'utf8')).split(' ')
+  for (const authorization of ['', secret])
+    expect(
+      (await fetch(`http://127.0.0.1:${port}/?line=heal`, { method: 'POST', headers: { authorization } }))
+        .status,
+    ).toBe(403)
+}
 
 it('trivet dev starts three nodes, prints example commands that work, and says how to restart a node that has died', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-dev-'))
@@ -72,9 +109,17 @@ it('trivet dev starts three nodes, prints example commands that work, and says h
         'the line that brings it back',
         () => /Bring it back with:\n\s+(.+)\n/.exec(dev.output.slice(before))?.[1],
       )
-      const node = spawn('sh', ['-c', `exec env ${comeback}`], { stdio: 'ignore' })
+      expect((await run('sh', ['-c', comeback])).stdout).toMatch(/^Restarted n2\. .*all nodes are ready/)
+
+      await breakAndHeal({ data, base, secret })
+
+      // A node that the user starts with `trivet start` is noticed, but gets no faults.
+      await fault(data, 'kill n2')
+      const words = [mainFile, 'start', '--config', join(data, 'cluster.yml'), '--node', 'n2']
+      const node = spawn(process.execPath, words, { stdio: 'ignore', env: { TRIVET_ADMIN_TOKEN: secret } })
       const ended = once(node, 'exit')
       await dev.printed('n2 is back and ready', before)
+      await expect(fault(data, 'kill n2')).rejects.toThrow('started by hand')
       node.kill('SIGTERM')
       await ended
       expect(await dev.interrupt()).toBe(0)
@@ -92,7 +137,9 @@ it('trivet dev starts three nodes, prints example commands that work, and says h
     expect(headers.get('access-control-allow-origin')).toBe('http://localhost:5173')
     const line = `curl -s -H "Authorization: Bearer $(cat ${join(data, 'admin.token')})" http://127.0.0.1:${base + 1}/v1/stores/default/keys/greeting`
     expect((await run('sh', ['-c', line])).stdout).toBe('hello')
+    await fault(data, 'pause n1')
     expect(await again.interrupt()).toBe(0)
+    await expect(fault(data, 'heal')).rejects.toThrow('No "trivet dev" runs')
   } finally {
     await rm(directory, { recursive: true, force: true })
   }
