@@ -17,7 +17,15 @@ const userTokenName = 'admin'
 /** Well within the time for which the run's store keeps its history. */
 export const interferencePollMs = 4000
 
-const wrongDataTypes = ['not-linearizable', 'lost-write', 'miscount', 'wrong-listing', 'wrong-watch'] as const
+/** A deleted counter repeats its values, which looks like a duplicate. */
+const wrongDataTypes = [
+  'not-linearizable',
+  'lost-write',
+  'duplicate',
+  'miscount',
+  'wrong-listing',
+  'wrong-watch',
+] as const
 const lostAccessTypes = ['surprise', 'unavailable', 'not-recovered'] as const
 
 /** What the user can do to a run, and the violations that this explains. */

@@ -28,7 +28,7 @@ it('starving nodes make a run overloaded, even if its clients are idle', () => {
 })
 
 it("the user's writes to the run's store explain lost writes, but not replicas that differ", () => {
-  const violations = (['lost-write', 'diverged'] as const).map((type) => ({ type, text: '' }))
+  const violations = (['lost-write', 'duplicate', 'diverged'] as const).map((type) => ({ type, text: '' }))
   expect(excuseInterference(violations, new Set())).toEqual(violations)
   expect(excuseInterference(violations, new Set(['wrote']))).toMatchObject([
     { type: 'undecided' },
