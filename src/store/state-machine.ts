@@ -87,6 +87,7 @@ export class StateMachine {
   readonly #changeFeed: ChangeFeed
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
+  readonly #rangeReads: RangeReads
   readonly #maintenance: StateMaintenance
   readonly #stateCopies: StateCopies
   readonly #checkpoints: CheckpointPool
@@ -205,6 +206,7 @@ export class StateMachine {
       nextExpiry: appliedState.changes.nextExpiry,
       maxPinnedBytes: options.maxPinnedBytes ?? 256 * 1024 * 1024,
     })
+    this.#rangeReads = rangeReads
     this.reads = readsOf({
       ...readSources,
       audit,
@@ -334,6 +336,7 @@ export class StateMachine {
   maintain(space: DiskSpace): void {
     this.#applier.readAhead.dropExpired()
     if (this.#guard.isStopped || !this.#isVerified) return
+    if (space.isLow) this.#rangeReads.endReadsThatHoldSpace().catch((error) => this.#guard.fail(error))
     this.#maintenance.tick(space)
   }
 

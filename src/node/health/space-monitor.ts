@@ -76,8 +76,9 @@ export class SpaceMonitor {
   get alarms(): readonly string[] {
     if (!this.#ownLowSpaceDetector.isLow) return []
     const { low, clear } = spaceThresholds
+    const comparison = this.#freeBytes < low ? `, less than ${formatMebibytes(low)}` : ''
     return [
-      `its disk has ${formatMebibytes(this.#freeBytes)} free, less than ${formatMebibytes(low)}; the alarm clears above ${formatMebibytes(clear)}`,
+      `its disk has ${formatMebibytes(this.#freeBytes)} free${comparison}; the alarm clears above ${formatMebibytes(clear)}`,
     ]
   }
 

@@ -61,6 +61,8 @@ export type PinnedIterator = PageIterator & {
 export type PinnedValues = {
   /** Returns an iterator that replaces the pointers in `rows` with their rows. */
   followPointers(rows: PageIterator, range: RowRange): PageIterator
+  /** The size of the removed files that stay on the disk until `release`. */
+  removedBytes(): number
   release(): Promise<void>
 }
 
@@ -100,6 +102,8 @@ export type LevelTables = {
   readonly compact: (span: KeySpan, shouldContinue: () => boolean) => Promise<void>
   /** A number that grows by one whenever about a memtable's size has been written. */
   readonly memtableNumber: () => number
+  /** About how many bytes of tables `compact` has replaced so far. An open iterator keeps them on the disk. */
+  readonly compactedBytes: () => number
   /** Whether a closed iterator may have left replaced tables on the disk. `flushMemtable` removes them. */
   readonly hasObsoleteFiles: () => boolean
   /** Writes LevelDB's memtable into a table, and removes the files that nothing uses any more. */
@@ -131,8 +135,11 @@ export type StateLevel = Rows & {
    * Until it is closed, it keeps LevelDB's current memtables in memory, and the current tables on disk.
    */
   pinIterator(range: RowRange): PinnedIterator
-  /** Call it under the same read lock as `pinIterator`. Undefined if there are no value files. */
-  pinValues?(): PinnedValues
+  /**
+   * Call it under the same read lock as `pinIterator`. Undefined if there are no value files. A lazy pin begins
+   * only at its first read, so a file may be gone by then.
+   */
+  pinValues?(options: { readonly isLazy: boolean }): PinnedValues
   readonly status: AbstractLevel<Uint8Array>['status']
   /**
    * Keeps reads and batches apart, to avoid a LevelDB bug. Every read of the open database must take this
@@ -284,11 +291,15 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     bytesIn: ({ first, last }) => (this as unknown as NativeLevel).approximateSize(first, last),
     compact: async (span, shouldContinue) => {
       for (const { first, last } of await this.#compactionSteps(span)) {
-        if (shouldContinue()) await this.#compactRange(first, last)
+        if (!shouldContinue()) continue
+        const bytes = await this.tables.bytesIn({ first, last })
+        await this.#compactRange(first, last)
+        this.#compactedBytes += bytes
         this.#compactionCount += 1
       }
     },
     memtableNumber: () => Math.floor(this.#writtenBytes / this.#memtableBytes),
+    compactedBytes: () => this.#compactedBytes,
     hasObsoleteFiles: () => this.#hasObsoleteFiles,
     flushMemtable: () => {
       this.#hasObsoleteFiles = false
@@ -302,6 +313,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   readonly #memtableBytes: number
   #writtenBytes = 0
   #compactionCount = 0
+  #compactedBytes = 0
   #hasObsoleteFiles = false
   #seeksPausedUntil = Number.NEGATIVE_INFINITY
 

@@ -18,6 +18,10 @@ export class PinnedMemory<Reader> {
     return this.#readers.size
   }
 
+  get readers(): readonly Reader[] {
+    return [...this.#readers.keys()]
+  }
+
   /** The reader that has not read for the longest time. */
   get idlestReader(): Reader | undefined {
     return this.#readers.keys().next().value

@@ -54,6 +54,9 @@ type ResolvedRange = {
 /** A view, and its first page unless that page needs further steps. */
 type StartedRead = { readonly view: RangeView; readonly page: Page | undefined }
 
+/** A read that holds less space than this goes on even on a full disk, because it may be part of the cleanup. */
+const maxHeldDiskBytes = 16 * 1024 * 1024
+
 export class RangeReads {
   readonly #options: RangeReadsOptions
   // Limits the concurrent page reads to bound memory. Pointers from older versions lack the metadata, so a
@@ -145,6 +148,12 @@ export class RangeReads {
     longReads.add(view, view.pinnedSizes())
     while (longReads.bytes > this.#options.maxPinnedBytes && longReads.readerCount > 1)
       await this.#close(longReads.idlestReader ?? view, tooSlowError)
+  }
+
+  /** Ends the long reads that keep much deleted data on the disk. Call this while the disk is low on space. */
+  async endReadsThatHoldSpace(): Promise<void> {
+    for (const view of this.#longReads.readers)
+      if (view.heldDiskBytes > maxHeldDiskBytes) await this.#close(view, holdsSpaceError)
   }
 
   #close(view: RangeView, errorForReader?: () => Error): Promise<void> {
@@ -304,5 +313,12 @@ function tooSlowError(): TrivetError {
   return new TrivetError(
     'overloaded',
     'This node has ended the listing, because slow listings held too much memory: read it faster, or in pages',
+  )
+}
+
+function holdsSpaceError(): TrivetError {
+  return new TrivetError(
+    'overloaded',
+    'This node has ended the listing, because it kept deleted data on a nearly full disk: repeat it, or read it in pages',
   )
 }

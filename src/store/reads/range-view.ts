@@ -5,6 +5,7 @@ import { writeBufferSize } from '../apply/open.ts'
 import type { PinnedValues, StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { RangeCursor } from '../engine/range-cursor.ts'
+import type { ValueLimit } from '../model/items.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import type { ListQuery } from '../model/reads.ts'
 import type { RecordRange } from '../rows/record-range.ts'
@@ -22,7 +23,7 @@ export type RecordVisibility = {
 
 type ViewedRange = {
   readonly keyPrefix: KeyPrefix
-  readonly query: ListQuery
+  readonly query: ListQuery & Partial<ValueLimit>
   /** The parts of the range that may contain visible rows (`TombstoneTable.subrangesToRead`). */
   readonly parts: readonly RecordRange[]
   readonly unflushedRows: readonly Row[]
@@ -35,6 +36,8 @@ export class RangeView {
   readonly #visibility: RecordVisibility
   readonly #values: PinnedValues | undefined
   readonly #memtableNumber: number
+  readonly #tables: StateLevel['tables']
+  readonly #compactedBytesAtStart: number
   /** The ranges that have not been read to their end. */
   readonly #ranges: (ViewedRange & { readonly cursor: RangeCursor })[]
   /** The last key that was listed in the current range. */
@@ -51,11 +54,20 @@ export class RangeView {
       const options = { parts, unflushedRows, reverse: query.reverse === true }
       return { keyPrefix, query, parts, unflushedRows, cursor: new RangeCursor(database, options) }
     })
-    this.#values = database.pinValues?.()
+    // A view without values reads a file only for a pointer of an early version, which lacks the metadata.
+    this.#values = database.pinValues?.({ isLazy: ranges.every(({ query }) => query.valueBytes === 0) })
+    this.#tables = database.tables
+    this.#compactedBytesAtStart = database.tables?.compactedBytes() ?? 0
   }
 
   get revision(): number {
     return this.#visibility.revision
+  }
+
+  /** Estimates the size of the removed value files and replaced tables that the view keeps on the disk. */
+  get heldDiskBytes(): number {
+    const tableBytes = (this.#tables?.compactedBytes() ?? 0) - this.#compactedBytesAtStart
+    return tableBytes + (this.#values?.removedBytes() ?? 0)
   }
 
   /** Estimates the memory that the view keeps alive. */

@@ -10,6 +10,7 @@ import { Mutex } from '../../runtime/mutex.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { hasCode, ignoreMissing, isUnreadable } from '../disk/disk.ts'
 import { causeMessage, StateDiskError } from '../engine/failure.ts'
+import type { PinnedValues } from '../engine/level.ts'
 import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import { closedError, sharedFile } from './shared-file.ts'
 import { rowPrefixSize, type ValueFileUsage, type ValueLocation } from './value-pointer.ts'
@@ -118,7 +119,10 @@ export class ValueFiles {
   readonly #corruptFiles = new Set<number>()
   readonly #pins = new Set<Pin>()
   /** The files that have lost their name in the directory, and stay open for the readers that pin them. */
-  readonly #removedFiles = new Map<number, { readonly handle: DiskFile; readonly pins: Set<Pin> }>()
+  readonly #removedFiles = new Map<
+    number,
+    { readonly handle: DiskFile; readonly size: number; readonly pins: Set<Pin> }
+  >()
   /** Serializes appends, removals and restores. */
   readonly #mutex = new Mutex()
 
@@ -418,13 +422,27 @@ export class ValueFiles {
     return linkedFiles
   }
 
-  /** Keeps the current files readable until `release`. A later `read` is refused without harm. */
-  pin(): Pick<ValueFiles, 'read'> & { readonly release: () => Promise<void> } {
+  /** Keeps the current files readable until `release` (`StateLevel.pinValues`). A later `read` is refused without harm. */
+  pin({
+    isLazy,
+  }: {
+    readonly isLazy: boolean
+  }): Pick<ValueFiles, 'read'> & Omit<PinnedValues, 'followPointers'> {
     const pin = { nextFileNumber: this.#nextFileNumber }
-    this.#pins.add(pin)
+    let isReleased = false
+    if (!isLazy) this.#pins.add(pin)
     return {
-      read: (location) => (this.#pins.has(pin) ? this.read(location) : Promise.reject(closedError())),
+      read: (location) => {
+        if (isReleased || this.#isClosed) return Promise.reject(closedError())
+        this.#pins.add(pin)
+        const isGone =
+          isLazy && !this.#files.has(location.file) && !this.#removedFiles.get(location.file)?.pins.has(pin)
+        return isGone ? Promise.reject(collectedError()) : this.read(location)
+      },
+      removedBytes: () =>
+        [...this.#removedFiles.values()].reduce((sum, { size, pins }) => sum + (pins.has(pin) ? size : 0), 0),
       release: async () => {
+        isReleased = true
         this.#pins.delete(pin)
         for (const [file, { handle, pins }] of this.#removedFiles) {
           if (!pins.delete(pin) || pins.size > 0) continue
@@ -438,11 +456,11 @@ export class ValueFiles {
   /** Removes a file. No pointer may refer to the file any more. */
   remove(file: number): Promise<void> {
     return this.#mutex.run(async () => {
-      const { handle } = this.#getOpenFile(file)
+      const { handle, size } = this.#getOpenFile(file)
       this.#files.delete(file)
       this.#corruptFiles.delete(file)
       const pins = new Set([...this.#pins].filter(({ nextFileNumber }) => file < nextFileNumber))
-      if (handle !== undefined && pins.size > 0) this.#removedFiles.set(file, { handle, pins })
+      if (handle !== undefined && pins.size > 0) this.#removedFiles.set(file, { handle, size, pins })
       else await handle?.close()
       await this.#disk.remove(join(this.#directory, fileNameOf(file))).catch(ignoreMissing)
     })
@@ -586,4 +604,11 @@ function readFailure(error: unknown, file: number): Error {
   return new StateDiskError(`The state on this disk can no longer be read: ${causeMessage(error)}.`, {
     cause: error,
   })
+}
+
+function collectedError(): TrivetError {
+  return new TrivetError(
+    'overloaded',
+    'This node has rewritten old values during the listing: repeat the listing',
+  )
 }

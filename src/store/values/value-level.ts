@@ -206,9 +206,13 @@ export class ValueLevel extends ValueRows implements StateLevel {
     return this.#database.pinIterator(range)
   }
 
-  pinValues(): PinnedValues {
-    const files = this.#files.pin()
-    return { followPointers: (rows, range) => new ValueIterator(rows, files, range), release: files.release }
+  pinValues(options: { readonly isLazy: boolean }): PinnedValues {
+    const files = this.#files.pin(options)
+    return {
+      followPointers: (rows, range) => new ValueIterator(rows, files, range),
+      removedBytes: files.removedBytes,
+      release: files.release,
+    }
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {

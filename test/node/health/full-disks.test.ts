@@ -39,6 +39,9 @@ describe('a disk that is low on space', () => {
       ])
       cluster.setFree('n2', 300 * MiB)
       await eventually('the new number', () => alarmsOf(cluster, 'n1', 'n2')[0]?.includes('300 MiB') === true)
+      expect(alarmsOf(cluster, 'n1', 'n2')).toEqual([
+        'its disk has 300 MiB free; the alarm clears above 320 MiB',
+      ])
       cluster.setFree('n2', 321 * MiB)
       await eventually('the end of the alarm', () => alarmsOf(cluster, 'n1', 'n2').length === 0)
     }),
