@@ -1,19 +1,24 @@
 // Admission control: decides when a client's commands are proposed to the log. An expensive command, such as
 // a range delete, waits in the admission queue. A call with many keys waits for room in the bulk window. Later
-// writes of the same session to the same keys wait behind both. All other commands are proposed at once
-// (`safety.md`, rule 22).
+// writes of the same session to the same keys wait behind both. All other commands are proposed at once, unless
+// their team floods the node (`safety.md`, rule 22).
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { mayBeExpensive } from '../../store/command-costs.ts'
 import {
+  commandTypeOf,
   isEvaluateCommand,
   isKeyCommand,
   isMultiKeyWrite,
   tokenHashOf,
 } from '../../store/commands/commands.ts'
 import { supports } from '../../store/model/features.ts'
+import { teamOf } from '../../store/model/identity.ts'
+import { lockKeyMarker } from '../../store/model/names.ts'
 import { namespaceOf, selfStoreName } from '../../store/model/namespaces.ts'
+import type { Token } from '../../store/model/tokens.ts'
 import type { RowNameRange } from '../../store/rows/tombstone.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { maxPrefetchedRanges } from '../model/peer-messages.ts'
@@ -23,6 +28,7 @@ import { RefusedCommands } from '../writes/call-order.ts'
 import { type CommandResults, type EncodedCommands, failAll, failureOf } from '../writes/calls.ts'
 import { AdmissionQueue, type ExpensiveCommand, overloadedError } from './admission-queue.ts'
 import { BulkWindow, minBulkKeys, minWindowKeys } from './bulk-window.ts'
+import { FloodLimit, type FloodLimitOptions } from './flood-limit.ts'
 import { LeaderLag, type LeaderLagOptions } from './leader-lag.ts'
 import { SessionOrder } from './session-order.ts'
 
@@ -42,25 +48,26 @@ const userBytesPerKey = 128
 /** An expensive command, and its position in its call. */
 type ExpensivePart = ExpensiveCommand & { readonly position: number }
 
-type AdmissionControlOptions = LeaderLagOptions & {
-  /** The most commands, and the most bytes, that may wait in the `AdmissionQueue`. */
-  readonly maxWaiting: number
-  readonly maxBytes: number
-  /** Returns the state machine, or undefined while the state is lost. */
-  readonly machine: () => StateMachine | undefined
-  /** Numbers the commands and sends them to the leader. */
-  readonly propose: (commands: EncodedCommands, options: WaitOptions) => Promise<CommandResults>
-  /** Waits for a linearizable read barrier (see `NodeApi.barrier`). */
-  readonly barrier: (options: WaitOptions) => Promise<void>
-  /** Sends a request to all other members. */
-  readonly broadcastRequest: (request: PeerRequest) => void
-  /**
-   * Called before a command enters the queue, to wake an idle replica. The queue checks its commands'
-   * deadlines at the replica's ticks, which are rare while the replica is idle.
-   */
-  readonly onEnqueue: () => void
-  readonly clock: Clock
-}
+type AdmissionControlOptions = LeaderLagOptions &
+  Pick<FloodLimitOptions, 'applyDelayMs'> & {
+    /** The most commands, and the most bytes, that may wait in the `AdmissionQueue`. */
+    readonly maxWaiting: number
+    readonly maxBytes: number
+    /** Returns the state machine, or undefined while the state is lost. */
+    readonly machine: () => StateMachine | undefined
+    /** Numbers the commands and sends them to the leader. */
+    readonly propose: (commands: EncodedCommands, options: WaitOptions) => Promise<CommandResults>
+    /** Waits for a linearizable read barrier (see `NodeApi.barrier`). */
+    readonly barrier: (options: WaitOptions) => Promise<void>
+    /** Sends a request to all other members. */
+    readonly broadcastRequest: (request: PeerRequest) => void
+    /**
+     * Called before a command enters the queue, to wake an idle replica. The queue checks its commands'
+     * deadlines at the replica's ticks, which are rare while the replica is idle.
+     */
+    readonly onEnqueue: () => void
+    readonly clock: Clock
+  }
 
 /** Whether a call is large enough to wait for the bulk window, at least if its token has a quota. */
 export function mayBeBulk(commands: EncodedCommands, options: Pick<WaitOptions, 'keyCount'>): boolean {
@@ -74,11 +81,21 @@ function keyCountOfUser(commands: EncodedCommands, { keyCount = 0 }: Pick<WaitOp
   return Math.max(keyCount, Math.min(Math.floor(bytes / userBytesPerKey), minWindowKeys))
 }
 
+/** A team's own flood must not cost it a lock. */
+function renewsLock(command: EncodedCommands[number]): boolean {
+  return (
+    command instanceof Uint8Array &&
+    commandTypeOf(command) === 'touch' &&
+    asBuffer(command).includes(lockKeyMarker)
+  )
+}
+
 export class AdmissionControl {
   readonly #options: AdmissionControlOptions
   readonly #queue: AdmissionQueue
   readonly #leaderLag: LeaderLag
   readonly #window: BulkWindow
+  readonly #floodLimit: FloodLimit
   readonly #sessionOrder: SessionOrder
   #closeError: TrivetError | undefined
 
@@ -100,6 +117,7 @@ export class AdmissionControl {
       waitUntilApplied: () => this.#waitUntilApplied(),
       clock,
     })
+    this.#floodLimit = new FloodLimit(options)
     this.#sessionOrder = new SessionOrder(clock)
   }
 
@@ -112,7 +130,8 @@ export class AdmissionControl {
    * Proposes the commands of one call as soon as they may enter the log. Settles like `NodeApi.executeMany`.
    */
   execute(commands: EncodedCommands, callOptions: WaitOptions): Promise<CommandResults> {
-    const options = this.#withBytesOfUser(commands, callOptions)
+    const token = this.#writerOf(commands)
+    const options = token === undefined ? callOptions : this.#withBytesOfUser(token, commands, callOptions)
     const expensiveParts = this.#expensivePartsOf(commands)
     if (
       expensiveParts.length > 0 ||
@@ -120,7 +139,29 @@ export class AdmissionControl {
       this.#sessionOrder.hasEarlierCallInSession(commands)
     )
       return this.#executeInOrder(commands, expensiveParts, options)
+    if (token !== undefined && (options.keyCount ?? 0) < minBulkKeys)
+      return this.#executeSmall(teamOf(token), commands, options)
     return this.#window.runNow(options, () => this.#options.propose(commands, options))
+  }
+
+  /**
+   * Returns the token of a call that writes keys. The write set of a script has none here: it must not wait,
+   * because its script holds locks on keys.
+   */
+  #writerOf(commands: EncodedCommands): Token | undefined {
+    const first = commands.find((one) => one instanceof Uint8Array)
+    if (first === undefined || !(isKeyCommand(first) || isMultiKeyWrite(first) || isEvaluateCommand(first)))
+      return undefined
+    return this.#options.machine()?.catalog.token(tokenHashOf(first))
+  }
+
+  #executeSmall(team: string, commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
+    const refusal = this.#floodLimit.refuse(team, options.deadline)
+    if (refusal !== undefined && !commands.some(renewsLock))
+      return Promise.resolve(failAll(commands, refusal))
+    const proposal = this.#options.propose(commands, options)
+    this.#floodLimit.track(team, proposal)
+    return proposal
   }
 
   /** See `NodeApi.waitForBulkRoom`. */
@@ -134,19 +175,15 @@ export class AdmissionControl {
    * Makes a large call of a user with a quota count in the bulk window, where other users can overtake it. Only
    * apply checks the quota, so the user could otherwise fill the log with writes that will be refused.
    */
-  #withBytesOfUser(commands: EncodedCommands, options: WaitOptions): WaitOptions {
+  #withBytesOfUser(token: Token, commands: EncodedCommands, options: WaitOptions): WaitOptions {
     const keyCount = keyCountOfUser(commands, options)
-    const first = keyCount < minBulkKeys ? undefined : commands.find((one) => one instanceof Uint8Array)
-    // A write set must not wait, because its script holds locks on keys.
-    if (first === undefined || !(isKeyCommand(first) || isMultiKeyWrite(first) || isEvaluateCommand(first)))
-      return options
+    if (keyCount < minBulkKeys) return options
     const catalog = this.#options.machine()?.catalog
-    const token = catalog?.token(tokenHashOf(first))
     const quota =
-      token?.principal.type === 'app'
+      token.principal.type === 'app'
         ? catalog?.store(namespaceOf(token.principal, selfStoreName))?.userQuota
-        : token?.quota
-    return quota === undefined ? options : { ...options, keyCount, team: token?.name }
+        : token.quota
+    return quota === undefined ? options : { ...options, keyCount, team: token.name }
   }
 
   #expensivePartsOf(commands: EncodedCommands): readonly ExpensivePart[] {
@@ -166,6 +203,7 @@ export class AdmissionControl {
     this.#queue.tick(now)
     this.#leaderLag.tick(now)
     this.#window.tick(now)
+    this.#floodLimit.tick(now)
   }
 
   /** Refuses all commands that are not proposed yet. */

@@ -94,7 +94,6 @@ export class DiskActions {
 
   async apply(action: ApplyAction): Promise<void> {
     const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
-    stopwatch.recordCommitted(action.entries)
     const machine = this.#machine
     assert(machine !== undefined, 'entries are applied only while a state machine exists')
     let appliedCommands: AppliedCommands

@@ -64,6 +64,8 @@ type PendingCall = {
   inFlightCount: number
   sendCount: number
   sendTimes: SendTimes
+  /** When the commands, or an inquiry about them, were last sent. */
+  lastAttemptAt: number
   /**
    * - `queued`: the call waits to be sent.
    * - `sent`: it was sent to a leader.
@@ -225,6 +227,7 @@ export class PendingProposals {
       inFlightCount: 0,
       sendCount: 0,
       sendTimes: { queuedAt: this.#options.clock.monotonic(), sentAt: 0 },
+      lastAttemptAt: 0,
       state: 'queued',
       lastInquiryAttempt: 0,
       resendAfterIndex: 0,
@@ -313,6 +316,7 @@ export class PendingProposals {
       if (call.unansweredCount < call.commands.length) this.#failCommandsBehindFailures(call)
       if (call.state !== 'queued') continue
       this.#markSent(call, now, 0)
+      call.sendTimes = { queuedAt: call.sendTimes.queuedAt, sentAt: now }
       call.sendCount++
       const unanswered = unansweredCommandsOf(call)
       for (const pendingCommand of isLeaderOlder ? selectForOlderLeader(unanswered) : unanswered) {
@@ -357,7 +361,7 @@ export class PendingProposals {
 
   #markSent(call: PendingCall, now: number, inquiryAttempt: number): void {
     this.#setState(call, 'sent')
-    call.sendTimes = { queuedAt: call.sendTimes.queuedAt, sentAt: now }
+    call.lastAttemptAt = now
     call.lastInquiryAttempt = inquiryAttempt
   }
 
@@ -503,7 +507,7 @@ export class PendingProposals {
       if (call.state !== 'sent') continue
       // Stop at the first call that was sent recently, because later calls were sent even later. That does
       // not hold for a call that was sent more than once.
-      if (now - call.sendTimes.sentAt >= this.#options.inquireAfterMs) this.#retry(call)
+      if (now - call.lastAttemptAt >= this.#options.inquireAfterMs) this.#retry(call)
       else if (call.sendCount === 1) break
     }
   }

@@ -2,6 +2,7 @@
 // became durable, was committed and was applied.
 
 import type { Entry } from '../../raft/types.ts'
+import { countWhile } from '../../runtime/binary-search.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { WriteTiming } from '../node-api.ts'
 
@@ -13,11 +14,14 @@ type LogSaveTimes = {
   savedAt: number
 }
 
+type LogProgress = { readonly applicableIndex: number; readonly appliedIndex: number }
+
 export class WritePhaseStopwatch {
   readonly #clock: Clock
   /** The saves in order. A save is dropped when its entries have been applied. */
-  #saves: LogSaveTimes[] = []
-  #committedAt = 0
+  readonly #saves: LogSaveTimes[] = []
+  /** When the commit index reached each index, in order, for the entries that are not applied yet. */
+  readonly #commits: { readonly index: number; readonly at: number }[] = []
   #appliedAt = 0
 
   constructor(clock: Clock) {
@@ -43,16 +47,24 @@ export class WritePhaseStopwatch {
     if (save !== undefined && save.firstIndex === entries[0]?.index) save.savedAt = this.#clock.monotonic()
   }
 
-  /**
-   * Records that entries are committed and their apply begins. Forgets the saves of entries that were applied
-   * earlier.
-   */
-  recordCommitted(entries: readonly Entry[]): void {
-    this.#committedAt = this.#clock.monotonic()
-    const firstEntry = entries[0]
-    if (firstEntry === undefined) return
-    const firstUnappliedSave = this.#saves.findIndex((save) => save.lastIndex >= firstEntry.index)
-    this.#saves.splice(0, firstUnappliedSave === -1 ? this.#saves.length : firstUnappliedSave)
+  /** Records how far the log may be applied, and forgets the times of the entries that are applied. */
+  recordProgress({ applicableIndex, appliedIndex }: LogProgress): void {
+    if ((this.#commits[0]?.index ?? Number.POSITIVE_INFINITY) <= appliedIndex) {
+      this.#commits.splice(
+        0,
+        countWhile(this.#commits, ({ index }) => index <= appliedIndex),
+      )
+      const firstUnappliedSave = this.#saves.findIndex((save) => save.lastIndex > appliedIndex)
+      this.#saves.splice(0, firstUnappliedSave === -1 ? this.#saves.length : firstUnappliedSave)
+    }
+    if (applicableIndex > (this.#commits.at(-1)?.index ?? appliedIndex))
+      this.#commits.push({ index: applicableIndex, at: this.#clock.monotonic() })
+  }
+
+  /** How long the oldest committed entry has waited for the end of its apply, or 0 if all are applied. */
+  get applyDelayMs(): number {
+    const [oldestCommit] = this.#commits
+    return oldestCommit === undefined ? 0 : this.#clock.monotonic() - oldestCommit.at
   }
 
   recordApplied(): void {
@@ -67,14 +79,16 @@ export class WritePhaseStopwatch {
     const save = this.#saves.findLast(
       (candidate) => candidate.firstIndex <= index && index <= candidate.lastIndex,
     )
-    const appendedAt = save?.startedAt ?? this.#committedAt
+    const commit = this.#commits[countWhile(this.#commits, (candidate) => candidate.index < index)]
+    const committedAt = commit?.at ?? this.#appliedAt
+    const appendedAt = save?.startedAt ?? committedAt
     const sentAt = sent.sentAt ?? appendedAt
     return {
       forward: Math.max(0, appendedAt - sentAt),
       queue: Math.max(0, sentAt - sent.queuedAt),
       fsync: save === undefined ? 0 : save.savedAt - save.startedAt,
-      quorum: Math.max(0, this.#committedAt - appendedAt),
-      apply: this.#appliedAt - this.#committedAt,
+      quorum: Math.max(0, committedAt - appendedAt),
+      apply: this.#appliedAt - committedAt,
     }
   }
 }

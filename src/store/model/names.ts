@@ -30,3 +30,9 @@ export function isDisplayName(text: string): boolean {
 export function isHolderId(text: string): boolean {
   return holderIdRegExp.test(text)
 }
+
+/**
+ * The text by which a key is recognized as part of an SDK lock. Every such key has it after the lock's name
+ * (`sdk/locks/queue.ts`).
+ */
+export const lockKeyMarker = '/.lock/'

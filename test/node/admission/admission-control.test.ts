@@ -52,10 +52,14 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20, msPerClockRead
     token: (hash: string) => users[hash] ?? tokens.admin,
     store: () => ({ userQuota: quota }),
   }
-  const progress: { leader?: ApplyProgress | undefined; own: number } = { own: 0 }
+  const progress: { leader?: ApplyProgress | undefined; own: number; delayMs: number } = {
+    own: 0,
+    delayMs: 0,
+  }
   const control = new AdmissionControl({
     leaderProgress: () => progress.leader,
     ownAppliedIndex: () => progress.own,
+    applyDelayMs: () => progress.delayMs,
     maxWaiting: 100,
     maxBytes,
     machine: () => ({ catalog, costs }) as unknown as StateMachine,
@@ -589,5 +593,66 @@ describe('a flood of bulk writes', () => {
       void load(1, { team: `${team}` })
     }
     expect(proposed).toContain('waiting')
+  })
+})
+
+describe('a flood of small writes', () => {
+  function flooded(delayMs: number, calls = 256) {
+    const node = setUp()
+    void node.load(calls, { keyCount: 1 })
+    node.progress.delayMs = delayMs
+    const admits = (command: Command = set('k', ''), options: Partial<WaitOptions> = {}) => {
+      const before = node.proposed.length
+      void node.execute([command], options)
+      return node.proposed.length > before
+    }
+    return { ...node, admits }
+  }
+
+  it.each([
+    { calls: 255, delayMs: 9000, deadline: 5000, isAdmitted: true },
+    { calls: 256, delayMs: 1250, deadline: 5000, isAdmitted: true },
+    { calls: 256, delayMs: 1251, deadline: 5000, isAdmitted: false },
+    { calls: 256, delayMs: 9000, deadline: 60_000, isAdmitted: true },
+    { calls: 256, delayMs: 400, deadline: 100, isAdmitted: true },
+  ])(
+    'is refused by its open calls and the delay of apply: %j',
+    ({ calls, delayMs, deadline, isAdmitted }) => {
+      expect(flooded(delayMs, calls).admits(undefined, { deadline })).toBe(isAdmitted)
+    },
+  )
+
+  it('is held to a short delay, until nothing was refused for 5 s', async () => {
+    const { progress, apply, admits } = flooded(2000, 300)
+    expect(admits()).toBe(false)
+    progress.delayMs = 401
+    expect(admits()).toBe(false)
+    await apply(5000)
+    expect(admits()).toBe(true)
+  })
+
+  it('costs no other team a write, and its own team no lease or lock', () => {
+    const { admits } = flooded(2000)
+    const token = tokens.admin.hash
+    const touch = (key: string): Command => ({
+      type: 'touch',
+      token,
+      store: 'default',
+      key: bytes(key),
+      ttl: 1000,
+      conditions: [],
+    })
+    const renewal: Command = { type: 'renewLease', token, lease: 'a'.repeat(32) }
+    const commands = [set('k', '', { token: 'ann' }), renewal, touch('job/.lock/1'), touch('job')]
+    expect(commands.map((command) => admits(command))).toEqual([true, true, true, false])
+  })
+
+  it('gets the room of a call with an unknown outcome back only when apply has passed that call', async () => {
+    const { control, apply, admits } = flooded(2000)
+    await apply(0, new TrivetError('outcome-unknown', ''))
+    control.tick(1999)
+    expect(admits()).toBe(false)
+    control.tick(2000)
+    expect(admits()).toBe(true)
   })
 })

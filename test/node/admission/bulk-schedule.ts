@@ -107,6 +107,7 @@ class Node {
     this.control = new AdmissionControl({
       leaderProgress: () => this.#leaderProgress(),
       ownAppliedIndex: () => this.lastApplied,
+      applyDelayMs: () => 0,
       maxWaiting: 100,
       maxBytes: 2 ** 25,
       machine: () => undefined,

@@ -8,6 +8,7 @@ import { addGrowth, type Growth, noGrowth } from '../../../protocol/quota.ts'
 import { supports } from '../../model/features.ts'
 import { identityOf, nameOfIdentity, type Owner } from '../../model/identity.ts'
 import type { Limits } from '../../model/limits.ts'
+import { lockKeyMarker } from '../../model/names.ts'
 import { limitForShare, subjectKeyOf } from '../../model/subject-share.ts'
 import type { Token } from '../../model/tokens.ts'
 import {
@@ -22,12 +23,6 @@ import { countDeltaOf, type DeletedRange, type Mutation } from '../changes.ts'
 import type { HandlerContext, Refused } from '../commit.ts'
 import { areAllUnderPrefix, type LimitedPrefix, type PrefixUsageCache } from '../prefix-usage.ts'
 import type { ReadContext } from '../steps.ts'
-
-/**
- * The text by which a key is recognized as part of an SDK lock. Every such key has it after the lock's name
- * (`sdk/locks/queue.ts`).
- */
-const lockKeyMarker = '/.lock/'
 
 type Sender = { readonly state: ReadContext; readonly token: Token }
 

@@ -1,0 +1,110 @@
+// Offers a whole node more writes than it can apply, from callers that do not wait for their answers (rule 22).
+// Virtual time has no limit of its own, so apply gets a fixed time for each key.
+
+import { expect, it, vi } from 'vitest'
+import { connect, type TrivetError } from '../../../src/sdk/index.ts'
+import { StateMachine } from '../../../src/store/state-machine.ts'
+import { type Cluster, simulate } from '../../../src/testing/index.ts'
+
+type Outcome = 'done' | 'refused' | 'unknown'
+
+function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms))
+}
+
+async function withCapacity(keysPerSecond: number, test: (cluster: Cluster) => Promise<void>): Promise<void> {
+  const { apply } = StateMachine.prototype
+  using _slowApply = vi.spyOn(StateMachine.prototype, 'apply').mockImplementation(async function (
+    this: StateMachine,
+    entries,
+    isAwaited,
+  ) {
+    const allCommands = []
+    for (const entry of entries) {
+      const commands = await apply.call(this, [entry], isAwaited)
+      const keys = commands.reduce(
+        (sum, { outcome }) => sum + ('results' in outcome ? outcome.results.length : 1),
+        0,
+      )
+      await sleep((1000 * keys) / keysPerSecond)
+      allCommands.push(...commands)
+    }
+    return allCommands
+  })
+  const tokens = [{ name: 'other', stores: ['default'] }]
+  await simulate({ seed: 1, nodes: 1, tokens, timeout: '10m' }, test)
+}
+
+function put({ endpoints, token }: Cluster, key: string, secret = token): Promise<Response> {
+  const request = { method: 'PUT', body: 'v', headers: { authorization: `Bearer ${secret}` } }
+  return fetch(`${endpoints[0]}/v1/stores/default/keys/${key}`, request)
+}
+
+async function outcomeOf(response: Response): Promise<Outcome> {
+  await response.text()
+  return response.ok ? 'done' : response.status === 429 ? 'refused' : 'unknown'
+}
+
+async function offer(
+  { perSecond, seconds }: { perSecond: number; seconds: number },
+  call: (n: number) => Promise<Outcome>,
+): Promise<Outcome[]> {
+  const calls: Promise<Outcome>[] = []
+  for (let ms = 100; ms <= 1000 * seconds; ms += 100) {
+    while (calls.length < (perSecond * ms) / 1000) calls.push(call(calls.length))
+    await sleep(100)
+  }
+  return Promise.all(calls)
+}
+
+function shareInSecondHalf(outcomes: readonly Outcome[], outcome: Outcome): number {
+  const half = outcomes.slice(outcomes.length / 2)
+  return half.filter((one) => one === outcome).length / half.length
+}
+
+it('at twice the capacity, only the excess of plain writes fails, and it has no effect', () =>
+  withCapacity(150, async (cluster) => {
+    const [flood, others] = await Promise.all([
+      offer({ perSecond: 300, seconds: 10 }, (n) => put(cluster, `flood/${n}`).then(outcomeOf)),
+      offer({ perSecond: 2, seconds: 10 }, () => put(cluster, 'k', cluster.tokens['other']).then(outcomeOf)),
+    ])
+    expect(new Set(others)).toEqual(new Set(['done']))
+    expect(flood).not.toContain('unknown')
+    expect(shareInSecondHalf(flood, 'done')).toBeGreaterThan(0.4)
+    const keys = await Array.fromAsync(cluster.client().store('default').getKeys({ prefix: 'flood/' }))
+    expect(keys).toEqual(flood.flatMap((outcome, n) => (outcome === 'done' ? `flood/${n}` : [])).sort())
+  }))
+
+it('a burst of plain writes that fits into their timeout succeeds', () =>
+  withCapacity(150, async (cluster) => {
+    const burst = await offer({ perSecond: 600, seconds: 1 }, (n) => put(cluster, `${n}`).then(outcomeOf))
+    expect(new Set(burst)).toEqual(new Set(['done']))
+  }))
+
+it('at twice the capacity, clients of the SDK get most of it, and few outcomes are unknown', () =>
+  withCapacity(3000, async ({ endpoints, token }) => {
+    await using client = connect({ endpoints, token })
+    const outcomes = await offer({ perSecond: 12, seconds: 16 }, (n) =>
+      client
+        .store('default')
+        .setMany(Array.from({ length: 500 }, (_, key) => [`${n}/${key}`, 'v'] as const))
+        .then(
+          () => 'done',
+          ({ outcome }: TrivetError) => (outcome === 'none' ? 'refused' : 'unknown'),
+        ),
+    )
+    expect(shareInSecondHalf(outcomes, 'done')).toBeGreaterThan(0.35)
+    expect(shareInSecondHalf(outcomes, 'unknown')).toBeLessThan(0.05)
+  }))
+
+it('`Server-Timing` counts the wait behind an earlier write once, as `apply`', () =>
+  withCapacity(50, async (cluster) => {
+    const earlier = cluster
+      .client()
+      .store('default')
+      .setMany(Array.from({ length: 100 }, (_, key) => [`${key}`, 'v'] as const))
+    await sleep(400)
+    const timing = (await put(cluster, 'k')).headers.get('server-timing') ?? ''
+    await earlier
+    expect([...timing.matchAll(/(\w+);dur=\d{3}/g)].map(([, phase]) => phase)).toEqual(['apply'])
+  }))
