@@ -420,13 +420,16 @@ export class StateMachine {
   }
 
   /**
-   * Collects the metadata row and the watch log's rows for a batch. The writer calls it between two entries.
+   * Collects the metadata row and the local rows for a batch. The writer calls it between two entries.
    */
   #captureBatchRows(): ExtraBatchRows {
     const meta = this.#appliedState.meta()
     this.#digest = digestOf(meta)
     this.#rowWriter.overlay.batchesIncludeHashes = supports(meta.commandVersion, 'hashedPointers')
-    const localRows = this.#watchLog.takeDirtyRows(meta.revision, meta.time)
+    const localRows = [
+      ...this.#watchLog.takeDirtyRows(meta.revision, meta.time),
+      ...this.#appliedState.changes.prefixUsage.takeDirtyRows(this.#digest),
+    ]
     return { lastApplied: meta.lastApplied, metaRow: encodeMeta(meta), localRows }
   }
 }

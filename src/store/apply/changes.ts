@@ -21,6 +21,7 @@ import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import { estimateLegacyDeleteCost } from './legacy/range-deletes.ts'
 import { PrefixUsageCache } from './prefix-usage.ts'
 import type { FetchedRange, FetchedRows } from './record-fetch.ts'
+import type { SavedUsage } from './saved-usage.ts'
 import type { ReadContext } from './steps.ts'
 import type { PreviousRecord, RenewedRow, StoredValues } from './stored-values.ts'
 
@@ -122,8 +123,13 @@ export class RecordChanges {
   readonly #storedValues: StoredValues
   #storesBeingChanged: readonly OpenStore[] = []
 
-  constructor(state: ChangeContext, rowWriter: RowWriter, storedValues: StoredValues) {
-    this.prefixUsage = new PrefixUsageCache(state.thresholds.prefixUsageBytes)
+  constructor(
+    state: ChangeContext,
+    rowWriter: RowWriter,
+    storedValues: StoredValues,
+    savedUsage: SavedUsage,
+  ) {
+    this.prefixUsage = new PrefixUsageCache(state.thresholds.prefixUsageBytes, savedUsage)
     this.#state = state
     this.#rowWriter = rowWriter
     this.#storedValues = storedValues

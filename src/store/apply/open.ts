@@ -22,6 +22,7 @@ import {
   decodeMeta,
   decodeStore,
   decodeToken,
+  digestOf,
   type Meta,
   metaKey,
   type ReplicatedTable,
@@ -41,6 +42,7 @@ import { TombstoneTable } from '../tables/tombstones.ts'
 import { ValueLevel, type ValueLimits } from '../values/value-level.ts'
 import { emptyWatchLog, type LoadedWatchLog, loadWatchLog } from '../watch-log/watch-log.ts'
 import { originalKeyOfReplacedRow, watchLogKeyForReplacedRow } from '../watch-log/watch-log-rows.ts'
+import { SavedUsage } from './saved-usage.ts'
 
 /**
  * The size of LevelDB's memtable, in bytes. With the default of 4 MiB, almost every memtable flush causes a
@@ -125,6 +127,7 @@ type StateBeingLoaded = {
   /** The rows of the running restore, in key order. Empty if no restore is running. */
   restoreRows: Row[]
   watchLog: LoadedWatchLog
+  savedUsage: SavedUsage
   historyHeaders: HistoryHeader[]
   /**
    * The number of the last batch. It is 0 if LevelDB is empty, and the state then comes from the bootstrap
@@ -154,6 +157,7 @@ function emptyState(meta: Meta, limits: Limits): StateBeingLoaded {
     idempotencyKeys: new IdempotencyKeys(limits),
     restoreRows: [],
     watchLog: emptyWatchLog(meta.revision),
+    savedUsage: new SavedUsage(),
     historyHeaders: [],
     lastBatchNumber: 0,
     wasClosedCleanly: true,
@@ -263,6 +267,7 @@ export async function loadState({
   return {
     ...state,
     watchLog: await loadWatchLog(database, meta.revision),
+    savedUsage: await SavedUsage.load(database.stored ?? database, digestOf(meta)),
     lastBatchNumber: lastBatch.number,
     wasClosedCleanly,
   }

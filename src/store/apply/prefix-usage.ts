@@ -1,29 +1,35 @@
 // Caches how many keys and bytes are under the prefixes of users with a quota (`safety.md`, rule 33).
 //
 // The counts are not replicated, because they follow from the rows. A member counts a prefix before the
-// user's first write, and from then on every change of a record updates the count.
+// user's first write, and from then on every change of a record updates the count. `saved-usage.ts` keeps
+// the counts across a restart.
 
 import assert from 'node:assert/strict'
+import type { Row } from '../engine/overlay.ts'
 import { namespaceOf, selfStoreName } from '../model/namespaces.ts'
 import type { Token } from '../model/tokens.ts'
 import type { UserQuota } from '../model/user-quota.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
+import {
+  type Digest,
+  keyOfRecord,
+  recordKey,
+  recordRangeWithPrefix,
+  storeNumberOfRecord,
+} from '../rows/rows.ts'
 import type { StoreTable } from '../tables/stores.ts'
+import type { PrefixUsage, SavedUsage } from './saved-usage.ts'
 
 /** A prefix under which a token may write, up to `quota`. The names of its rows begin with `name`. */
 export type LimitedPrefix = { readonly store: number; readonly name: string; readonly quota: UserQuota }
-
-/** Unless `isComplete`, the count stopped early, and the prefix has more than `keys` keys. */
-export type PrefixUsage = { keys: number; bytes: number; readonly isComplete: boolean }
 
 /** The records that a range delete removes. Their names are sorted. */
 type DeletedRows = { readonly rowNames: readonly string[]; readonly bytes: number }
 
 type RangeCounter = (bounds: RecordRange, maxKeys: number) => Promise<PrefixUsage>
 
-const bytesPerEntry = 160
+const bytesPerEntry = 260
 
 /** Returns the prefixes to which the quota of a token applies, or undefined if it has no quota. */
 export function limitedPrefixesOf(
@@ -59,10 +65,19 @@ export class PrefixUsageCache {
   /** The lengths of the cached prefixes of each store, by which a row finds the prefixes that contain it. */
   readonly #prefixLengthsByStore = new Map<number, Set<number>>()
   readonly #maxBytes: number
+  readonly #saved: SavedUsage
   #bytes = 0
 
-  constructor(maxBytes: number) {
+  constructor(maxBytes: number, saved: SavedUsage) {
     this.#maxBytes = maxBytes
+    this.#saved = saved
+    for (const [name, usage] of saved.usageByPrefix)
+      this.#add(storeNumberOfRecord(Buffer.from(name, 'latin1')), name, { ...usage })
+  }
+
+  /** Returns the local rows for the batch that writes the current state, which has this digest. */
+  takeDirtyRows(digest: Digest): readonly Row[] {
+    return this.#saved.takeDirtyRows(this.#usageByPrefix, digest)
   }
 
   /**
@@ -71,10 +86,12 @@ export class PrefixUsageCache {
    * count that is above the quota by that number stays above the quota for the whole group.
    */
   async load(prefixes: readonly LimitedPrefix[], maxDeletedKeys: number, count: RangeCounter): Promise<void> {
+    // Only the oldest counts go, because all users would otherwise have to be counted again at once.
     if (this.#bytes > this.#maxBytes) {
-      this.#usageByPrefix.clear()
-      this.#prefixLengthsByStore.clear()
-      this.#bytes = 0
+      for (const name of this.#usageByPrefix.keys()) {
+        this.#drop(name)
+        if (this.#bytes <= this.#maxBytes) break
+      }
     }
     for (const { store, name, quota } of prefixes) {
       const neededKeys = quota.maxKeys + maxDeletedKeys
@@ -82,11 +99,22 @@ export class PrefixUsageCache {
       if (cached !== undefined && (cached.isComplete || cached.keys > neededKeys)) continue
       const bounds = recordRangeWithPrefix(store, keyOfRecord(Buffer.from(name, 'latin1')))
       // The count goes twice as far as needed, because every delete would otherwise cause another count.
-      this.#usageByPrefix.set(name, await count(bounds, 2 * neededKeys))
-      const lengths = this.#prefixLengthsByStore.get(store) ?? new Set<number>()
-      this.#prefixLengthsByStore.set(store, lengths.add(name.length))
-      this.#bytes += bytesPerEntry + name.length
+      this.#add(store, name, await count(bounds, 2 * neededKeys))
+      this.#saved.markChanged(name)
     }
+  }
+
+  #add(store: number, name: string, usage: PrefixUsage): void {
+    if (!this.#usageByPrefix.has(name)) this.#bytes += bytesPerEntry + name.length
+    this.#usageByPrefix.set(name, usage)
+    const lengths = this.#prefixLengthsByStore.get(store) ?? new Set<number>()
+    this.#prefixLengthsByStore.set(store, lengths.add(name.length))
+  }
+
+  #drop(name: string): void {
+    this.#usageByPrefix.delete(name)
+    this.#bytes -= bytesPerEntry + name.length
+    this.#saved.markChanged(name)
   }
 
   /**
@@ -120,7 +148,7 @@ export class PrefixUsageCache {
    */
   recordRangeDelete(store: number, name: string, range: DeletedRows): void {
     this.#visitPrefixesOf(store, name, (usage, prefix) => {
-      if (!areAllUnderPrefix(range, prefix)) this.#usageByPrefix.delete(prefix)
+      if (!areAllUnderPrefix(range, prefix)) this.#drop(prefix)
       else if (name === range.rowNames[0]) {
         usage.keys -= range.rowNames.length
         usage.bytes -= range.bytes
@@ -133,7 +161,9 @@ export class PrefixUsageCache {
       if (length > name.length) continue
       const prefix = name.slice(0, length)
       const usage = this.#usageByPrefix.get(prefix)
-      if (usage !== undefined) visit(usage, prefix)
+      if (usage === undefined) continue
+      visit(usage, prefix)
+      this.#saved.markChanged(prefix)
     }
   }
 }

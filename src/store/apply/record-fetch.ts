@@ -26,8 +26,8 @@ import {
 } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
-import type { PrefixUsage } from './prefix-usage.ts'
 import type { ReadAhead, ReadAheadLookup } from './read-ahead.ts'
+import type { PrefixUsage } from './saved-usage.ts'
 import type { LocatedKey, ReadContext } from './steps.ts'
 import { checkedMetadataOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
 

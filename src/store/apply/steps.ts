@@ -346,6 +346,8 @@ function limitedPrefixesOfCommand(
   command: Command,
   { tokens, stores }: ReadContext,
 ): CommandStep['limitedPrefixes'] {
+  // A delete always passes, so it needs no count.
+  if (command.type === 'delete') return undefined
   const writesRecords = 'key' in command || command.type === 'transaction' || command.type === 'writeSet'
   const token = writesRecords ? tokens.get(command.token) : undefined
   return token && limitedPrefixesOf(token, stores)

@@ -139,6 +139,12 @@ export const watchLogTables = {
  */
 export const singleVersionMarkerKey: Buffer = Buffer.from([localTable, 0x86])
 
+/** Local rows with the counts under the prefixes of users with a quota (`apply/saved-usage.ts`). */
+export const savedUsageRange: { readonly gte: Buffer; readonly lt: Buffer } = {
+  gte: Buffer.from([localTable, 0x88]),
+  lt: Buffer.from([localTable, 0x89]),
+}
+
 /** Whether this is the key of a replaced record that the watch log keeps. */
 export function isReplacedRecordKey(rowKey: Uint8Array): boolean {
   return rowKey[0] === localTable && rowKey[1] === watchLogTables.replaced[1]

@@ -4,11 +4,15 @@
 // biome-ignore-all lint/suspicious/noThenProperty: a transaction has a branch of this name
 
 import { hash } from 'node:crypto'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { RecordFetch } from '../../../src/store/apply/record-fetch.ts'
+import type { Row } from '../../../src/store/engine/overlay.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
-import { formatLimits } from '../../../src/store/model/limits.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
 import type { UserQuota } from '../../../src/store/model/user-quota.ts'
+import { savedUsageRange } from '../../../src/store/rows/rows.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import {
   bootstrapRecord,
@@ -167,7 +171,9 @@ it.each(seeds)(
       if (!random.happens(0.3)) continue
       await second.state.close()
       level = await level.restart()
-      second = second.on((await states.open(level, options)).state)
+      // A small cache makes this member count again, although it has saved its counts.
+      const thresholds = { ...defaultThresholds, prefixUsageBytes: random.pick([0, 600, 2 ** 20]) }
+      second = second.on((await states.open(level, { ...options, thresholds })).state)
     }
     expect(refusedFields.size).toBe(2)
   },
@@ -196,3 +202,40 @@ it('a user far above the quota can shrink and delete, and can write as soon as t
     { type: 'set' },
   ])
 })
+
+/** The first row is the stamp. */
+const changesOfSavedRows: Record<string, (earlierRows: Row[]) => Row[]> = {
+  intact: () => [],
+  'from before the writes of an older version': (rows) => rows,
+  'older than their stamp': (rows) => rows.slice(1),
+  corrupt: (rows) => rows.slice(1).map(({ key }) => ({ key, value: bytes('x') })),
+  'without a stamp': () => [{ key: savedUsageRange.gte, value: undefined }],
+}
+
+it.each(Object.entries(changesOfSavedRows))(
+  'after a crash, a member counts again unless its saved counts are intact (rule 33): %s',
+  async (name, change) => {
+    await using states = new TestStates()
+    let level = await memory()
+    let machine = await states.open(level, options)
+    const ann = { token: secret('u/ann/ 0') }
+    await machine.run(
+      ...setUp,
+      set('u/ann/a', 'v', ann),
+      set('u/bobby/a', 'v', { token: secret('u/bobby/ 0') }),
+    )
+    await machine.state.flush()
+    const earlierRows = await level.iterator(savedUsageRange).all()
+    await machine.run(...[...'bcd'].map((key) => set(`u/ann/${key}`, 'v')))
+    await machine.state.flush()
+    await level.write(change(earlierRows.map(([key, value]) => ({ key, value }))), realClock)
+    using count = vi.spyOn(RecordFetch.prototype, 'count')
+    for (let restart = 0; restart < 2; restart++) {
+      level = await level.restart()
+      machine = machine.on((await states.open(level, options)).state)
+      expect(await machine.run(set('u/ann/e', 'v', ann))).toMatchObject([{ limit: 4, used: 4 }])
+      await machine.state.flush()
+    }
+    expect(count).toHaveBeenCalledTimes(name === 'intact' ? 0 : 1)
+  },
+)
