@@ -1,5 +1,5 @@
-// Serves one page of a listing without Fastify, because applications list a few keys as often as they get one.
-// `routes/ranges.ts` declares the route, and serves streams.
+// Serves listings without Fastify, because applications list a few keys as often as they get one.
+// `routes/ranges.ts` declares the route.
 
 import { jsonCost } from '../budget/costs.ts'
 import type { Static } from '../protocol/json-schema.ts'
@@ -8,6 +8,7 @@ import { pageLimits } from '../protocol/rest.ts'
 import { type CursorQuery, decodeCursor, encodeCursor } from '../service/cursor.ts'
 import { boundsOf, delimitersOf, isPrefixItem, type KeyRangeBounds } from '../service/limits.ts'
 import type { Permit } from '../service/permit.ts'
+import { invalid } from '../service/refusals.ts'
 import type { KeyRange } from '../store/model/reads.ts'
 import { contentTypeByFormat } from './codec/operation-bodies.ts'
 import { parseQuery } from './codec/url.ts'
@@ -15,7 +16,7 @@ import type { GateRule } from './gate.ts'
 import { DirectResponse } from './http/direct-response.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
-import { acceptsNdjson, keyText, toListedKey } from './http/key-streams.ts'
+import { acceptsNdjson, type KeyStreams, keyText, toListedKey } from './http/key-streams.ts'
 import { reservationFor } from './http/request-reservation.ts'
 import type { HandlerDependencies } from './key-handler.ts'
 import { type CountQuery, ListQuery } from './schemas/keys.ts'
@@ -37,17 +38,19 @@ const plainUrlPattern = /^\/v1\/stores\/([\w.-]+)\/keys(?:\?([^#]*))?$/
 
 export class PageHandler {
   readonly #deps: HandlerDependencies
+  readonly #keyStreams: KeyStreams
   readonly #validateQuery = createQueryValidator<PageQuery>(ListQuery)
 
-  constructor(deps: HandlerDependencies) {
+  constructor(deps: HandlerDependencies, keyStreams: KeyStreams) {
+    this.#keyStreams = keyStreams
     this.#deps = deps
   }
 
-  /** Handles the request and returns true if it asks for a page. Leaves any other request untouched. */
+  /** Handles the request and returns true if it asks for a listing. Leaves any other request untouched. */
   tryHandle(message: AnyRequest, response: AnyResponse): boolean {
     const { method, url = '' } = message
     const [, store, query = ''] = (method === 'GET' && plainUrlPattern.exec(url)) || []
-    if (store === undefined || acceptsNdjson(message)) return false
+    if (store === undefined) return false
     void this.#serve(
       new DirectResponse(this.#deps.responseContext, { message, response, url, route }),
       store,
@@ -61,7 +64,7 @@ export class PageHandler {
     const { gate } = this.#deps
     const { message, url: target } = response
     response.beginSpan()
-    response.isTimed = true
+    response.isTimed = !acceptsNdjson(message)
     try {
       const traceparent = response.span?.traceparent
       const request = {
@@ -75,17 +78,26 @@ export class PageHandler {
       }
       response.permit = await gate.authorize(request, rangeReadRule)
       const query = this.#validateQuery(request.query)
-      const body = await this.readPage(response, await gate.applyReadPosition(response.permit, query), query)
-      const headerList = response.commonHeaders()
-      headerList.push('Cache-Control', 'no-store', 'content-type', contentTypeByFormat.json)
-      response.send(200, headerList, body)
+      refusePagingOfStream(message, query)
+      await this.send(response, await gate.applyReadPosition(response.permit, query), query)
     } catch (thrown) {
       response.sendError(thrown)
     }
   }
 
+  /** Responds with a page, or with the whole listing if the client accepts NDJSON. */
+  async send(response: DirectResponse, permit: Permit, query: PageQuery): Promise<void> {
+    const { reverse, values = false } = query
+    if (acceptsNdjson(response.message))
+      return this.#keyStreams.streamListing(permit, response, { ...rangeOf(query), reverse, values })
+    const body = await this.#readPage(response, permit, query)
+    const headerList = response.commonHeaders()
+    headerList.push('Cache-Control', 'no-store', 'content-type', contentTypeByFormat.json)
+    response.send(200, headerList, body)
+  }
+
   /** Returns a page as JSON. Its memory stays reserved until the response is sent. */
-  async readPage(response: DirectResponse, permit: Permit, query: PageQuery): Promise<Buffer> {
+  async #readPage(response: DirectResponse, permit: Permit, query: PageQuery): Promise<Buffer> {
     const { service } = this.#deps
     const { prefix = '', start = '', end = '', reverse = false, cursor, values = false } = query
     const { limit = pageLimits.defaultKeys, delimiter } = query
@@ -119,4 +131,11 @@ export class PageHandler {
 
 export function rangeOf(query: Static<typeof CountQuery>): KeyRangeBounds & Pick<KeyRange, 'delimiters'> {
   return { ...boundsOf(query), delimiters: delimitersOf(query.delimiter) }
+}
+
+/** Refuses `limit` and `cursor` for a streamed listing, because a stream has no pages. */
+export function refusePagingOfStream(message: AnyRequest, query: object): void {
+  const field = ['limit', 'cursor'].find((name) => name in query)
+  if (field !== undefined && acceptsNdjson(message))
+    throw invalid(field, `${field} must not be given for a stream, which has no pages`)
 }

@@ -207,13 +207,13 @@ export class Api {
     }
     const keyHandler = new KeyHandler(handlerDependencies)
     const batchHandler = new BatchHandler(handlerDependencies)
-    const pageHandler = new PageHandler(handlerDependencies)
+    const keyStreams = new KeyStreams(handlerDependencies, options.keyStreamTimeLimits)
+    const pageHandler = new PageHandler(handlerDependencies, keyStreams)
     const mattermost = new MattermostApi({
       ...handlerDependencies,
       connections,
       settings: mattermostSettings,
     })
-    const keyStreams = new KeyStreams(handlerDependencies, options.keyStreamTimeLimits)
     addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, pageHandler, keyStreams }, origins)
   }
 

@@ -23,6 +23,7 @@ const requests: readonly (readonly [query: string, status: number, asked?: Asked
   ['?unknown=1', 400],
   ['', 400, { headers: { 'idempotency-key': 'once' } }],
   ['?limit=1', 400, { headers: { accept: 'application/x-ndjson' } }],
+  ['?values=true', 200, { headers: { origin, accept: 'application/x-ndjson' } }],
   ['?limit=0', 401, { token: undefined }],
   ['?limit=0', 403, { token: secrets.monitor }],
 ]
@@ -40,6 +41,16 @@ test('a page is the same with and without the router', async () => {
     expect(direct.status, query).toBe(status)
     expect(direct, query).toEqual(withoutIds(await as('GET', `/v1/stores/def%61ult/keys${query}`, asked)))
   }
+})
+
+test('a stream that fits into one page is sent in one piece', async () => {
+  const { as } = await startApiFixture()
+  await as('PUT', '/v1/stores/default/keys/a', { body: 'v' })
+  const { headers, text } = await as('GET', '/v1/stores/default/keys', {
+    headers: { accept: 'application/x-ndjson' },
+  })
+  expect(text).toMatch(/^\{"key":"a".*\n\{"end":true.*\n$/)
+  expect(headers['content-length']).toBe(String(text.length))
 })
 
 test('pages hold memory until their client reads them or hangs up', async () => {

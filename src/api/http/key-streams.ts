@@ -20,7 +20,7 @@ import { type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import type { ListQuery } from '../../store/model/reads.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { ClientGone } from './connections.ts'
-import type { ChunkSource } from './direct-response.ts'
+import type { ChunkSource, DirectResponse } from './direct-response.ts'
 import { asTrivetError, problemOf } from './problem.ts'
 import { reservationFor } from './request-reservation.ts'
 import type { ResponseContext } from './response-context.ts'
@@ -71,18 +71,20 @@ export class KeyStreams {
    * Streams the whole listing to the client. An error before the first line is thrown; a later error becomes
    * the last line.
    */
-  async streamListing(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
+  async streamListing(permit: Permit, response: DirectResponse, listing: StreamedListing): Promise<void> {
     const { budget } = this.#deps.service
-    const reservation = reservationFor(budget.answers, reply.request.direct, permit)
+    const reservation = reservationFor(budget.answers, response, permit)
     const maxValueBytes = listing.values ? permit.maxValueBytes : 0
     const pageAndValueBytes = pageMemoryBytes + maxValueBytes
     await reservation.resize(pageAndValueBytes, permit)
     const reservePage = () =>
       reservation.resize(pageAndValueBytes, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const chunkSource = await reservation.keepReservedDuring(
-      this.#openScan(permit, reply, listing, reservePage),
-    )
-    await sendChunks(reply.type(ndjsonType), { ...chunkSource, reservation })
+    const body = await reservation.keepReservedDuring(this.#openScan(permit, response, listing, reservePage))
+    const headerList = response.commonHeaders()
+    headerList.push('Cache-Control', 'no-store', 'content-type', ndjsonType)
+    if (!(body instanceof Uint8Array)) return response.sendChunks(200, headerList, { ...body, reservation })
+    reservation.forceResize(body.length)
+    response.send(200, headerList, body)
   }
 
   /**
@@ -97,7 +99,7 @@ export class KeyStreams {
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)
     const counter = await reservation.keepReservedDuring(KeyCounter.open(reads, permit, query))
-    const streamSlot = await this.#takeSlotUnlessShort(permit, reply, counter)
+    const streamSlot = await this.#takeSlotUnlessShort(permit, reply.request.direct, counter)
     reply.request.direct.revision = counter.revision
     if (!acceptsNdjson(reply.request)) {
       const count = reservation.keepReservedDuring(counter.countToEnd())
@@ -111,7 +113,7 @@ export class KeyStreams {
           finalLine = await counter.countNextPage()
       } catch (thrown) {
         if (thrown instanceof ClientGone) throw thrown
-        finalLine = { error: problemOf(this.#toClientError(thrown, reply.request)) }
+        finalLine = { error: problemOf(this.#toClientError(thrown, reply.request.direct)) }
       }
       return encodeLine(finalLine ?? { counted: counter.countedKeys })
     }
@@ -124,20 +126,20 @@ export class KeyStreams {
   /** Only a long scan pins an earlier state, so only that needs a slot. Closes the scan if it gets none. */
   async #takeSlotUnlessShort(
     permit: Permit,
-    reply: FastifyReply,
+    response: DirectResponse,
     scan: Pick<Scan, 'isShort' | 'close'>,
   ): Promise<Reservation | undefined> {
     try {
-      return scan.isShort ? undefined : this.#takeStreamSlot(permit, reply)
+      return scan.isShort ? undefined : this.#takeStreamSlot(permit, response)
     } catch (error) {
       await scan.close()
       throw error
     }
   }
 
-  #takeStreamSlot(permit: Permit, reply: FastifyReply): Reservation {
+  #takeStreamSlot(permit: Permit, response: DirectResponse): Reservation {
     const { budget } = this.#deps.service
-    const streamSlot = reservationFor(budget.keyStreams, reply.request.direct, permit)
+    const streamSlot = reservationFor(budget.keyStreams, response, permit)
     if (!streamSlot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
       throw new TrivetError(
@@ -153,23 +155,22 @@ export class KeyStreams {
   }
 
   /**
-   * Opens the scan, and resolves when the first lines are ready. `reservePage` waits until the memory for one
-   * page is reserved.
+   * Opens the scan, and resolves when the first lines are ready. If they are the whole listing, it returns them.
+   * `reservePage` waits until the memory for one page is reserved.
    */
   async #openScan(
     permit: Permit,
-    reply: FastifyReply,
+    response: DirectResponse,
     { values: includesValues, ...range }: StreamedListing,
     reservePage: () => Promise<void>,
-  ): Promise<ChunkSource> {
-    const { request } = reply
+  ): Promise<ChunkSource | Buffer> {
     const scan = await this.#deps.service.reads.scan(permit, range, {
       values: includesValues,
       reauthorizeIntervalMs: this.#timeLimits.grantCheckIntervalMs,
     })
-    const streamSlot = await this.#takeSlotUnlessShort(permit, reply, scan)
+    const streamSlot = await this.#takeSlotUnlessShort(permit, response, scan)
     const { revision, close } = scan
-    request.direct.revision = revision
+    response.revision = revision
     let keyCount = 0
     let isDone = false
     const nextLines = async (): Promise<Buffer> => {
@@ -184,8 +185,9 @@ export class KeyStreams {
     const errorLineOf = (thrown: unknown): Buffer => {
       if (thrown instanceof ClientGone) throw thrown
       isDone = true
-      return encodeLine({ error: problemOf(this.#toClientError(thrown, request)) })
+      return encodeLine({ error: problemOf(this.#toClientError(thrown, response)) })
     }
+    if (scan.isShort) return nextLines().finally(close)
     try {
       const unsentFirstChunk = [await (streamSlot?.keepReservedDuring(nextLines()) ?? nextLines())]
       return {
@@ -207,12 +209,11 @@ export class KeyStreams {
   }
 
   /** Converts a thrown error to the error for the client, counts it, and logs it if it is unexpected. */
-  #toClientError(thrown: unknown, request: FastifyRequest): TrivetError {
+  #toClientError(thrown: unknown, { message: { method }, url, requestId }: DirectResponse): TrivetError {
     const error = asTrivetError(thrown)
     this.#deps.responseContext.metrics.countError(error)
     if (error.code === 'internal') {
-      const { method, originalUrl: url, id } = request
-      this.#deps.logger.error({ request: id, method, url, err: thrown }, 'a stream of keys failed')
+      this.#deps.logger.error({ request: requestId, method, url, err: thrown }, 'a stream of keys failed')
     }
     return error
   }

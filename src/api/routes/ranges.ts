@@ -1,14 +1,11 @@
 // The routes for a range of keys in byte order: list it by pages or as a stream, count it, or delete it
 // atomically.
 
-import type { FastifyRequest } from 'fastify'
 import { KeyLine, KeyPage, RangeDeleted } from '../../protocol/keys.ts'
 import { CountLine, KeyCount } from '../../protocol/levels.ts'
 import { boundsOf, checkDeletedRange } from '../../service/limits.ts'
-import { invalid } from '../../service/refusals.ts'
-import { contentTypeByFormat } from '../codec/operation-bodies.ts'
-import { acceptsNdjson } from '../http/key-streams.ts'
-import { rangeOf, rangeReadRule } from '../page-handler.ts'
+import { hijackResponse } from '../http/routed-response.ts'
+import { rangeOf, rangeReadRule, refusePagingOfStream } from '../page-handler.ts'
 import { route } from '../route.ts'
 import { CountQuery, ListQuery, RangeQuery } from '../schemas/keys.ts'
 import { documentPageOrStream } from '../schemas/openapi.ts'
@@ -22,14 +19,10 @@ export const rangeRoutes = [
     summary: 'List keys',
     query: ListQuery,
     openApi: documentPageOrStream(KeyPage, KeyLine),
-    preHandler: refusePagingOfStream,
-    handler: ({ pageHandler, keyStreams, permit, query, request, reply, response }) => {
-      if (!acceptsNdjson(request)) {
-        reply.type(contentTypeByFormat.json)
-        return pageHandler.readPage(response, permit, query)
-      }
-      const { reverse, values = false } = query
-      return keyStreams.streamListing(permit, reply, { ...rangeOf(query), reverse, values })
+    preHandler: async ({ raw, query }) => refusePagingOfStream(raw, Object(query)),
+    handler: ({ pageHandler, permit, query, reply }) => {
+      const response = hijackResponse(reply)
+      return pageHandler.send(response, permit, query).catch((thrown) => response.sendError(thrown))
     },
   }),
 
@@ -66,10 +59,3 @@ export const rangeRoutes = [
     },
   }),
 ]
-
-/** Refuses `limit` and `cursor` for a streamed listing, because a stream has no pages. */
-async function refusePagingOfStream(request: FastifyRequest): Promise<void> {
-  const field = ['limit', 'cursor'].find((name) => name in Object(request.query))
-  if (field !== undefined && acceptsNdjson(request))
-    throw invalid(field, `${field} must not be given for a stream, which has no pages`)
-}
