@@ -31,6 +31,12 @@ export type WriteReply<Type extends KeyWrite['type'] = KeyWrite['type']> = Reply
 export type PermittedWrite = Write & { readonly permit: Permit }
 
 /**
+ * An id from a state that is older than a session's lifetime may count as expired (`tables/sessions.ts`). So a node
+ * that was cut off for minutes gives out none.
+ */
+const sessionIdStaleness = { maxMs: 5 * 60_000, seenIndex: 0, seenRevision: 0 }
+
+/**
  * Executes writes. The methods reject if authorization or validation fails, and with the errors of
  * `NodeApi.execute`. If the state machine refuses a write, the returned `Reply` has the refusal.
  */
@@ -145,8 +151,8 @@ export class Writes extends ServicePart {
     requireRole(permit.token, 'data')
     const { state } = this.node
     if (supports(state.versionInForce, 'lazySessions')) {
-      // No command checks this token, so only a barrier can show that it was revoked.
-      const { token } = await this.auth.reauthorizeAfterBarrier(permit)
+      // An id grants nothing, so the state need not be the latest. Apply checks the token of each write.
+      const { token } = await this.auth.authorize({ ...permit, mode: 'read', staleness: sessionIdStaleness })
       const scope = { clusterId: state.clusterId, identity: identityOf(token) }
       return { session: lazySessionId(scope, state.lastApplied, randomBytes(sessionIdRandomBytes)) }
     }

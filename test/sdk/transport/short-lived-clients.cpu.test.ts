@@ -41,7 +41,7 @@ it('a first write counts once if its response is lost, and a proxy delivers copi
     expect(await client.store('default').increment('visits')).toBe(2n)
   }))
 
-it('a revoked token gets no session from a follower that has not heard of the revocation yet (rule 20)', () =>
+it('a session id needs no round trip and grants nothing, and a node that was cut off for minutes gives none (rule 20)', () =>
   simulate({ seed: 1 }, async (cluster) => {
     const leaderIndex = cluster.nodes.indexOf(await cluster.leader())
     const followerIndex = (leaderIndex + 1) % cluster.nodes.length
@@ -56,8 +56,22 @@ it('a revoked token gets no session from a follower that has not heard of the re
       cluster.nodes.slice(followerIndex, followerIndex + 1),
     )
     await admin.revokeToken('shop')
-    const response = openSession()
+    const response = await openSession()
+    expect(response.status).toBe(201)
+    const { session } = (await response.json()) as { session: string }
+    const write = fetch(`${cluster.endpoints[followerIndex]}/v1/stores/default/keys/k`, {
+      method: 'PUT',
+      headers: { ...request.headers, 'trivet-session': `${session}; seq=1; acked=0` },
+    })
     await cluster.advance('50ms')
     cluster.heal()
-    expect((await response).status).toBe(401)
+    expect((await write).status).toBe(401)
+    expect((await openSession()).status).toBe(401)
+    cluster.partition(
+      cluster.nodes.toSpliced(followerIndex, 1),
+      cluster.nodes.slice(followerIndex, followerIndex + 1),
+    )
+    await cluster.advance('5m')
+    request.headers.authorization = `Bearer ${cluster.token}`
+    expect((await openSession()).status).toBe(503)
   }))
