@@ -8,12 +8,13 @@ import type { CommandResult, SettledResult } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import { teamOf } from '../store/model/identity.ts'
-import { RefusedKeys } from '../store/model/overlap.ts'
+import { MarkedKeys, RefusedKeys } from '../store/model/overlap.ts'
 import { type BatchItem, keysOfItem } from './batch-items.ts'
 import { type BatchIdempotency, type DataCommand, idempotencyInBatch } from './idempotency.ts'
 import { operations, type Response, responseOfResult } from './operations.ts'
 import { isWrite } from './parse.ts'
 import type { Permit } from './permit.ts'
+import { isRead, tryReadTransaction } from './read-transaction.ts'
 import { requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
 import type { Service } from './service.ts'
@@ -43,7 +44,12 @@ type BatchWritesOptions = {
   ) => void
 }
 
-type ValidWrite = { readonly item: BatchItem; readonly command: DataCommand }
+type ValidWrite = {
+  readonly item: BatchItem
+  readonly command: DataCommand
+  /** The memory that is reserved for the values of a transaction's gets. */
+  readonly reservedBytes?: number
+}
 type CheckedWrite = ValidWrite | { readonly item: BatchItem; readonly error: TrivetError }
 
 export class BatchWrites {
@@ -152,13 +158,55 @@ export class BatchWrites {
       const estimate = Math.min(estimates[at] ?? 0, operationLimits.answerBytes)
       if (bytes > 0 && bytes + estimate > freeBytes) break
       if (estimate <= freeBytes) bytes += estimate
-      writes.push(estimate <= freeBytes ? write : failedWrite(write.item, noRoomError()))
+      writes.push(
+        estimate <= freeBytes
+          ? { ...write, reservedBytes: estimate }
+          : failedWrite(write.item, noRoomError()),
+      )
     }
     return { writes, bytes }
   }
 
   async #propose(checkedWrites: readonly CheckedWrite[], signal: AbortSignal | undefined): Promise<void> {
     const writes = checkedWrites.filter((write) => this.#acceptOrFail(write))
+    const reads = selectReads(writes)
+    if (reads.length === 0) return this.#commit(writes, signal)
+    const commit = this.#commit(
+      writes.filter((write) => !onlyReads(write)),
+      signal,
+    )
+    const attempts = reads.map((read) => this.#tryRead(read))
+    // The memory must stay reserved until all have ended, even if the client disconnects.
+    await Promise.allSettled([commit, ...attempts])
+    await commit
+    const isAnswered = await Promise.all(attempts)
+    await this.#commit(
+      reads.filter((_, at) => !isAnswered[at]),
+      signal,
+    )
+  }
+
+  /** Answers a transaction that only reads without the log. Returns false if it needs the log after all. */
+  async #tryRead({ item, command, reservedBytes = 0 }: ValidWrite): Promise<boolean> {
+    assert(command.type === 'transaction', 'only a transaction can be a read')
+    const { permitAfterBarrier, onResponse } = this.#options
+    const transaction = { conditions: command.if, onSuccess: command.then, onFailure: command.else }
+    const maxBytes = reservedBytes + valueBytesOf(command.if)
+    try {
+      const response = await tryReadTransaction(this.#service, this.#permit, transaction, {
+        permitAfterBarrier,
+        maxBytes,
+      })
+      if (response === undefined) return false
+      this.#valueBytes += valueBytesOf(response.results)
+      onResponse(item, response)
+    } catch (error) {
+      this.#fail(item, requireTrivetError(error))
+    }
+    return true
+  }
+
+  async #commit(writes: readonly ValidWrite[], signal: AbortSignal | undefined): Promise<void> {
     if (writes.length === 0) return
     const { deadline, trace, token } = this.#permit
     const keyCount = writes.reduce((sum, { command }) => sum + keyCountOf(command), 0)
@@ -213,6 +261,35 @@ export class BatchWrites {
     if (isOrdered || idempotency?.type === 'session') this.#refusedKeys.add(keysOfItem(item), error)
     this.#options.onResponse(item, error, result)
   }
+}
+
+/** A transaction with a request id needs the log, because only the log remembers its outcome for a retry. */
+function onlyReads({ command }: ValidWrite): boolean {
+  return (
+    command.type === 'transaction' &&
+    command.requestId === undefined &&
+    command.then.every(isRead) &&
+    command.else.every(isRead)
+  )
+}
+
+/**
+ * Returns the transactions that only read. Returns none if one of them overlaps a write, because the log then
+ * keeps them all in order with a single commit.
+ */
+function selectReads(writes: readonly ValidWrite[]): readonly ValidWrite[] {
+  const reads = writes.filter(onlyReads)
+  if (reads.length === 0) return reads
+  const writtenKeys = new MarkedKeys()
+  for (const write of writes) if (!onlyReads(write)) writtenKeys.add(keysOfItem(write.item))
+  return reads.some(({ item }) => writtenKeys.overlaps(keysOfItem(item))) ? [] : reads
+}
+
+function valueBytesOf(parts: readonly object[]): number {
+  let bytes = 0
+  for (const part of parts)
+    if ('value' in part && part.value instanceof Uint8Array) bytes += part.value.length
+  return bytes
 }
 
 function isChecked(check: CheckedWrite | Promise<CheckedWrite>): check is CheckedWrite {

@@ -13,7 +13,11 @@ import type { Service } from './service.ts'
 import type { Transaction } from './transactions.ts'
 
 type ReadOptions = {
-  readonly staleness: StaleReadLimits | undefined
+  readonly staleness?: StaleReadLimits | undefined
+  /** Replaces the transaction's own read barrier, so that a batch needs only one. */
+  readonly permitAfterBarrier?: () => Promise<Permit>
+  /** The most bytes of values to read. Default: those of one response. */
+  readonly maxBytes?: number
   /**
    * Opens the memory reservation for the values. Without this function, the caller must reserve that memory.
    */
@@ -39,7 +43,7 @@ export async function tryReadTransaction(
   { auth, reads }: Service,
   caller: Permit,
   transaction: Transaction,
-  { staleness, openReservation }: ReadOptions,
+  { staleness, openReservation, permitAfterBarrier, maxBytes = maxReadBytes }: ReadOptions,
 ): Promise<ReadOutcome | undefined> {
   const { conditions, onSuccess, onFailure } = transaction
   if (!onSuccess.every(isRead) || !onFailure.every(isRead)) return undefined
@@ -48,11 +52,12 @@ export async function tryReadTransaction(
   let partsWithValue = new Set<Part>(conditions.length === 0 ? onSuccess.filter(isGet) : [])
   let reservation: Reservation | undefined
   try {
-    const permit = await auth.authorize({
-      ...caller,
-      mode: 'read',
-      staleness: mayBeStale(transaction) ? staleness : undefined,
-    })
+    const permit = await (permitAfterBarrier?.() ??
+      auth.authorize({
+        ...caller,
+        mode: 'read',
+        staleness: mayBeStale(transaction) ? staleness : undefined,
+      }))
     // Each attempt reads all keys, and the last attempt alone makes the outcome.
     for (let attempt = 1; ; attempt++) {
       const valueCount = partsWithValue.size
@@ -60,7 +65,7 @@ export async function tryReadTransaction(
       const orderedParts = [...partsWithValue, ...parts.filter((part) => !partsWithValue.has(part))]
       const { items, revision } = await reads.getAcrossStores(permit, orderedParts, {
         valueCount,
-        maxBytes: maxReadBytes,
+        maxBytes: Math.min(maxBytes, maxReadBytes),
         reservation,
       })
       if (items.slice(0, valueCount).some(lacksValue)) break
@@ -91,7 +96,7 @@ export async function tryReadTransaction(
   return undefined
 }
 
-function isRead(operation: Operation): operation is ReadOperation {
+export function isRead(operation: Operation): operation is ReadOperation {
   return operation.type === 'get' || operation.type === 'head' || operation.type === 'exists'
 }
 

@@ -22,6 +22,21 @@ async function transact(
   return json
 }
 
+function itemOf(lists: readonly object[][]): object {
+  return {
+    op: 'transaction',
+    ...Object.fromEntries(['if', 'then', 'else'].map((name, at) => [name, lists[at]])),
+  }
+}
+
+async function batch(fixture: ApiFixture, operations: readonly object[], headers = {}) {
+  const { json } = await fixture.as('POST', '/v1/batch', {
+    body: JSON.stringify({ operations }),
+    headers: { 'content-type': 'application/json', ...headers },
+  })
+  return json
+}
+
 it('answers generated read-only transactions as the log does, without a log entry', async () => {
   const fixture = await startApiFixture()
   const random = new Random(1)
@@ -39,6 +54,7 @@ it('answers generated read-only transactions as the log does, without a log entr
     const lists = [some(condition), some(read), some(read)]
     const { lastApplied } = fixture.node.state
     const outcome = await transact(fixture, lists)
+    expect(await batch(fixture, [itemOf(lists)])).toMatchObject({ results: [outcome] })
     expect(fixture.node.state.lastApplied).toBe(lastApplied)
     expect(outcome).toEqual(
       await transact(fixture, lists, { headers: { 'idempotency-key': `key-${round}` } }),
@@ -89,4 +105,31 @@ it('needs a grant for each condition, and for each key of both branches', async 
       expectedStatus: deniedList === undefined ? 200 : 403,
     })
   }
+})
+
+it('in a batch, shares one barrier, and takes the log only behind a write of its keys or with a request id', async () => {
+  const fixture = await startApiFixture()
+  using barrier = vi.spyOn(fixture.node, 'barrier')
+  using executeMany = vi.spyOn(fixture.node, 'executeMany')
+  const set = (key: string) => ({ op: 'set', store: 'carts', key, text: 'v' })
+  const read = itemOf([[], [get('k')]])
+  const [absent, found] = [false, true].map((found) => ({ results: [{ found }] }))
+  expect(await batch(fixture, [read, set('other'), read])).toMatchObject({ results: [absent, {}, absent] })
+  expect(barrier).toHaveBeenCalledOnce()
+  expect(await batch(fixture, [read, set('k'), read])).toMatchObject({ results: [absent, {}, found] })
+  expect(await batch(fixture, [read, read], { 'idempotency-key': 'once' })).toEqual(
+    await batch(fixture, [read, read]),
+  )
+  expect(executeMany.mock.calls.map(([commands]) => commands.length)).toEqual([1, 3, 2])
+})
+
+it('in a batch, returns a value that has outgrown its reserved memory', async () => {
+  const fixture = await startApiFixture()
+  const body = 'v'.repeat(100_000)
+  using _barrier = vi.spyOn(fixture.node, 'barrier').mockImplementationOnce(async () => {
+    await fixture.as('PUT', '/v1/stores/carts/keys/k', { body })
+  })
+  expect(await batch(fixture, [itemOf([[], [get('k')]])])).toMatchObject({
+    results: [{ results: [{ value: btoa(body) }] }],
+  })
 })
