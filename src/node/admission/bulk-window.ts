@@ -27,7 +27,6 @@ type WaitingCall = {
   /** Called in the call's turn, so that the window counts its keys before the next call is considered. */
   readonly start: (() => Promise<CommandResults>) | undefined
   readonly waiter: Waiter<CommandResults | TrivetError>
-  readonly arrivedAt: number
   readonly refuseAt: number
 }
 
@@ -154,14 +153,10 @@ export class BulkWindow {
   ): Promise<CommandResults | TrivetError> {
     const arrivedAt = this.#options.clock.monotonic()
     const maxWaitMs = maxWaitFraction * (wait.deadline - arrivedAt)
-    const [oldestCall] = queue
-    if (
-      oldestCall !== undefined &&
-      (arrivedAt - oldestCall.arrivedAt > maxWaitMs || this.#waitingBytes + bytes > this.#options.maxBytes)
-    )
+    if (queue.size > 0 && this.#waitingBytes + bytes > this.#options.maxBytes)
       return Promise.resolve(overloadedError())
     const waiter: WaitingCall['waiter'] = new Waiter(wait, () => this.#remove(call))
-    const call = { bytes, wait, start, waiter, arrivedAt, refuseAt: arrivedAt + maxWaitMs }
+    const call = { bytes, wait, start, waiter, refuseAt: arrivedAt + maxWaitMs }
     if (waiter.isSettled) return waiter.promise
     queue.add(call)
     this.#countTeamKeys(wait, 1)

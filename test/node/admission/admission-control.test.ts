@@ -210,12 +210,13 @@ describe('the window for bulk writes', () => {
     expect(control.waitingCount).toBe(1)
   })
 
-  it('refuses a call at once if the oldest call has waited longer than it may', async () => {
+  it('refuses a call with little time before its deadline, although an older call still waits', async () => {
     const { control, apply, load } = setUp()
     void load(1, { keyCount: 1 })
     void load(6)
     await apply(1000)
     const late = load(1, { deadline: 1000 + 1200 })
+    control.tick(2000)
     expect(control.waitingCount).toBe(1)
     expect(await late).toEqual(['overloaded'])
   })
