@@ -13,7 +13,7 @@ export const pinned = {
   'caller-at-leader': 8,
   'caller-at-follower': 12,
   'many-callers': 6,
-  'new-client': 12,
+  'new-client': 8,
   'large-values': 1,
   'shared-key-at-leader': 1,
   'shared-key-at-follower': 2,
