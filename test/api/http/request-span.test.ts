@@ -4,6 +4,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { createApi } from '../../../src/api/server.ts'
 import { createService } from '../../../src/service/service.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bootstrapRecord, secrets } from '../../support/bootstrap.ts'
 import { ask, listeningLogger } from '../../support/http-client.ts'
@@ -49,7 +50,12 @@ test('a server error marks the span as failed, and a client error does not', asy
 
 test('the trace of a write through a follower has spans from both the follower and the leader', async () => {
   const { tokens, valueBytes } = bootstrapRecord
-  await using cluster = await SimulatedCluster.start({ seed: 1, bootstrapRecord: { tokens } })
+  // The cluster runs in real time, and a stall of a busy machine must not change its leader.
+  await using cluster = await SimulatedCluster.start({
+    seed: 1,
+    electionMs: 10_000,
+    bootstrapRecord: { tokens },
+  })
   const leader = await cluster.leader()
   const follower = cluster.ids.find((id) => id !== leader) ?? ''
   const limits = { keyBytes: 4096, valueBytes }
@@ -60,15 +66,16 @@ test('the trace of a write through a follower has spans from both the follower a
   await api.listen({ host: '127.0.0.1', port: 0 })
   onTestFinished(() => api.close())
   const { take } = recordSpans()
-  const write = async () => {
-    const answer = await ask(api.address.url, 'PUT', path, { token: secrets.admin, body: 'v', headers })
-    expect(answer.status).toBeLessThan(300)
-    return take()
-  }
-  // At first the leader adds no span, because the members do not know yet that all of them understand traced
-  // messages.
-  await eventually(async () => expect((await write()).some(({ name }) => name === 'lead write')).toBe(true))
-  const spans = await write()
+  // The leader adds a span only once the follower knows that all members understand traced messages.
+  await eventually(() => expect(cluster.node(follower).cluster().upgrade).toMatchObject({ commandVersion }))
+  const answer = await ask(api.address.url, 'PUT', path, { token: secrets.admin, body: 'v', headers })
+  expect(answer.status).toBeLessThan(300)
+  // The follower may respond before the leader has applied the write, which ends the leader's span.
+  const spans = [...take()]
+  await eventually(() => {
+    spans.push(...take())
+    expect(spans.map(({ name }) => name)).toContain('lead write')
+  })
   const below = (name: string) => {
     const above = spans.find((span) => span.name === name)
     const { spanId } = above?.spanContext() ?? {}
