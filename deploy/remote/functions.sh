@@ -28,6 +28,7 @@ describe_system() {
   echo "restartDue=$([ ! -e $restart_due ] || echo yes)"
   echo "service=$(systemctl is-enabled trivet 2> /dev/null)"
   echo "backup=$(systemctl is-enabled trivet-backup.timer 2> /dev/null)"
+  echo "lastBackup=$(systemctl is-failed trivet-backup 2> /dev/null)"
 }
 
 describe_data() {

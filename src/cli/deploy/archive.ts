@@ -145,7 +145,7 @@ async function addPackage(
   await cp(lock, join(target, 'package-lock.json'))
   const platform = ['--os=linux', `--cpu=${arch}`, '--libc=glibc', '--include=optional']
   const flags = ['--ignore-scripts', '--no-bin-links', '--no-audit', '--prefer-offline', '--loglevel=error']
-  await runLocally('npm', ['ci', '--prefix', target, ...platform, ...flags], { cwd: target })
+  await runLocally('npm', ['ci', ...platform, ...flags], { cwd: target })
   await rm(join(target, 'package-lock.json'))
   await cp(dist, join(target, 'dist'), { recursive: true })
   for (const name of ['package.json', 'LICENSE', 'deploy'])

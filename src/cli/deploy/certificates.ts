@@ -27,7 +27,7 @@ export type CertificateFacts = {
   readonly validTo: number
   /** Whether it is for the host by which clients call the node. */
   readonly fitsAddress: boolean
-  /** Whether a CA in `ca.crt` has signed it. */
+  /** Whether its chain leads to a CA in `ca.crt`. */
   readonly isFromOwnCa: boolean
 }
 
@@ -56,15 +56,25 @@ export function describeCertificate(
   text: string | undefined,
   { url, authority }: { readonly url: string; readonly authority: Authority },
 ): CertificateFacts | undefined {
-  const [certificate] = certificatesIn(text ?? '')
+  const [certificate, ...chain] = certificatesIn(text ?? '')
   if (text === undefined || certificate === undefined) return undefined
   return {
     text,
     validFrom: Date.parse(certificate.validFrom),
     validTo: Date.parse(certificate.validTo),
     fitsAddress: certificateNameWarning(certificate.raw, url) === undefined,
-    isFromOwnCa: certificatesIn(authority.cert ?? '').some((ca) => certificate.verify(ca.publicKey)),
+    isFromOwnCa: isTrusted(certificate, { chain, cas: certificatesIn(authority.cert ?? '') }),
   }
+}
+
+function isTrusted(
+  certificate: X509Certificate,
+  { chain, cas }: Readonly<Record<'chain' | 'cas', readonly X509Certificate[]>>,
+): boolean {
+  const hasSigned = (issuer: X509Certificate) => certificate.verify(issuer.publicKey)
+  if (cas.some(hasSigned)) return true
+  const issuer = chain.find(hasSigned)
+  return issuer !== undefined && isTrusted(issuer, { chain: chain.filter((one) => one !== issuer), cas })
 }
 
 /** Makes the CA too if there is none. The node's key lies only in `scratch`. */

@@ -66,7 +66,7 @@ export function changesOf(machine: Machine, situation: Situation): Changes {
 
 /** Whether only a bootstrap reads this setting. */
 export function isBootstrapSetting(setting: string): boolean {
-  return /^(stores|tokens)\b/.test(setting)
+  return /^(cluster|stores|tokens)\b/.test(setting)
 }
 
 function effectOf(setting: string, id: string): Changes['effect'] {
@@ -126,7 +126,7 @@ function certificateChange(machine: Machine, situation: Situation): Changes['cer
   if (
     supplied !== undefined &&
     supplied.text !== present?.text &&
-    supplied.validFrom >= (present?.validFrom ?? 0)
+    (wishes.overwrite || supplied.validFrom >= (present?.validFrom ?? 0))
   )
     return 'supplied'
   if (present === undefined) return 'make'

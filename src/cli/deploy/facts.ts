@@ -42,7 +42,9 @@ export type Machine = ListedNode & {
   readonly isDisabled: boolean
   /** Whether a run has changed files, and did not get to the restart. */
   readonly isRestartDue: boolean
-  readonly hasBackupTimer: boolean
+  /** The daily backup, and the text of its `backup.env`. */
+  readonly backup: 'off' | 'on' | 'failed'
+  readonly backupVariables: string | undefined
 }
 
 const architectureByMachine: Readonly<Record<string, Architecture>> = { x86_64: 'x64', aarch64: 'arm64' }
@@ -85,7 +87,8 @@ export async function gatherFacts(shell: Shell, node: ListedNode, directory: Dir
     suppliedCertificate: describeCertificate(node.certificate?.cert, certificateContext),
     isDisabled: /^(disabled|masked)/.test(system['service'] ?? ''),
     isRestartDue: system['restartDue'] === 'yes',
-    hasBackupTimer: system['backup'] === 'enabled',
+    backup: system['backup'] !== 'enabled' ? 'off' : system['lastBackup'] === 'failed' ? 'failed' : 'on',
+    backupVariables: await shell.readFile(paths.backupVariables),
   }
 }
 

@@ -69,7 +69,9 @@ export class Fleet implements Disposable {
       const survey = await this.#survey(this.#machines)
       const obstacle = restartObstacle(id, survey)
       if (obstacle === undefined || survey.get(id)?.invocation === undefined) return
-      if (!wasServing && servingCluster(survey) === undefined) return
+      // A silent node may serve at a port that no file names any more. Those restarted before it will tell.
+      const mayServeUnseen = survey.get(id)?.state === 'silent'
+      if (!wasServing && !servingCluster(mayServeUnseen ? await this.settledSurvey() : survey)) return
       if (performance.now() > deadline) throw new Error(`${id} is not restarted: ${obstacle}.`)
     }
   }

@@ -95,12 +95,19 @@ export function restartObstacle(id: string, survey: Survey): string | undefined 
   const isAbsent = own?.role === 'unknown' && survey.get(id)?.state !== 'ready'
   if (own === undefined || isAbsent) return undefined
   const others = voters.filter((member) => member !== own)
-  const unwell = others.filter(
-    (member) =>
-      !member.healthy || member.admitted === false || (survey.get(member.id)?.state ?? 'ready') !== 'ready',
-  )
+  const unwellIn = ({ members }: ClusterDescription) =>
+    others.filter((other) => {
+      const health = survey.get(other.id)
+      const isOut = health !== undefined && (health.invocation === undefined || health.state === 'not-ready')
+      return isOut || other.admitted === false || !members.some((one) => one.id === other.id && one.healthy)
+    })
+  // Their own views count, because the others may all reach this node, but not each other.
+  const [unwell = unwellIn(cluster)] = others
+    .flatMap((other) => survey.get(other.id)?.view ?? [])
+    .map(unwellIn)
+    .sort((a, b) => a.length - b.length)
   const quorum = Math.floor(voters.length / 2) + 1
   if (others.length - unwell.length >= Math.min(quorum, others.length)) return undefined
   const names = unwell.map(({ id, alarms }) => (alarms.length > 0 ? `${id} (${alarms.join('; ')})` : id))
-  return `the others have no healthy quorum, because ${joinNames(names)} ${names.length > 1 ? 'are' : 'is'} not well`
+  return `the others have no healthy quorum, because ${joinNames(names)} ${names.length > 1 ? 'are' : 'is'} not well or cut off`
 }

@@ -5,6 +5,7 @@ import { type Changes, changesOf, expiresSoon, isBootstrapSetting, shouldHold } 
 import type { Machine } from './facts.ts'
 import { needsEveryVoter, servingCluster } from './health.ts'
 import { refusalsOf } from './refusals.ts'
+import { originOf } from './sent-files.ts'
 import { hasAllNodes, isBootstrap, isOutsider, memberOf, type Situation } from './situation.ts'
 
 export type Step =
@@ -64,7 +65,11 @@ function* updates(situation: Situation): Iterable<Step> {
   const down = members.filter((machine) => !serving.includes(machine))
 
   // These start together, because none of them may get ready without the others.
-  for (const machine of down) yield* update(machine, situation)
+  for (const machine of down) {
+    yield* update(machine, situation)
+    if (survey.get(machine.id)?.invocation && changesOf(machine, situation).effect === 'restart')
+      yield { type: 'wait', machines: [machine], until: 'listening' }
+  }
   // `install.sh` may be called for one new node, before its peers run or before it is a member.
   const mayLackPeers = wishes.installOnly && leader === undefined && !hasAllNodes(situation)
   yield { type: 'wait', machines: down, until: mayLackPeers ? 'listening' : 'ready' }
@@ -98,8 +103,15 @@ function* finishingSteps(situation: Situation): Iterable<Step> {
     'TRIVET_ADMIN_TOKEN' in one.variables || changesOf(one, situation).secret
   yield { type: 'removeSecret', machines: machines.filter(hasSecret) }
   yield { type: 'removeKeys', machines: machines.filter(({ key }) => key !== undefined) }
-  const machine = machines.find(({ id }) => id === wishes.backup)
-  if (machine?.hasBackupTimer === false) yield { type: 'setUpBackup', machine }
+  for (const machine of machines) {
+    const isWanted = machine.id === wishes.backup && machine.backup !== 'on'
+    const isOurs = originOf(machine.backupVariables ?? '') === 'sent'
+    if (isWanted || (isOurs && hasStaleBackup(machine))) yield { type: 'setUpBackup', machine }
+  }
+}
+
+function hasStaleBackup({ backup, backupVariables, wanted }: Machine): boolean {
+  return backup !== 'off' && !backupVariables?.includes(wanted.own.http)
 }
 
 function* notesOf(situation: Situation): Iterable<string> {
@@ -111,7 +123,9 @@ function* notesOf(situation: Situation): Iterable<string> {
       yield `Outage: the cluster serves nothing while ${id} restarts, because it has fewer than three voters.`
     for (const path of edited) yield `${path} on ${machine.ssh} is overwritten, and kept as ${path}.edited.`
     if (machine.hasData && settings?.some(isBootstrapSetting))
-      yield 'Only a bootstrap reads stores and tokens from cluster.yml: change them with trivet store and trivet token.'
+      yield 'Only a bootstrap reads cluster, stores and tokens from cluster.yml: use trivet store and trivet token.'
+    if (machine.backup === 'failed' && situation.wishes.backup !== id)
+      yield `The last backup on ${id} has failed: trivet deploy --backup ${id} sets it up again.`
     if (certificate !== undefined || present === undefined) continue
     if (supplied !== undefined && supplied.text !== present.text)
       yield `tls/${id} is not sent, because the machine has a later certificate, or gets it from elsewhere.`

@@ -57,9 +57,9 @@ function foreignKey({ machine }: Subject): string | undefined {
   if (peer === undefined && keyPaths.length > 0)
     return `${ssh} has the key ${keyPaths[0]}, and none in ${data}: correct the data of ${id} in cluster.yml, or move that directory away.`
   if (peer === '' || (peer === undefined && machine.hasData))
-    return `${data} on ${ssh} has lost its peer.key: put the key back, or see "Recovery" in the manual.`
+    return `${data} on ${ssh} has lost its peer.key: put the key back, or see "A peer key is lost" in the manual.`
   if (peer !== undefined && peer !== wanted.own.peer)
-    return `${ssh} has the key of peer ${peer}, but cluster.yml names another for ${id}: use the files of the cluster that this machine belongs to, or another machine.`
+    return `${ssh} has the key of peer ${peer}, but cluster.yml names another for ${id}: if the machine belongs to this cluster, put that peer back into the file; otherwise use another machine.`
   return undefined
 }
 
@@ -203,6 +203,9 @@ function wrongCertificate({ machine, changes, situation }: Subject): string | un
     return `${id} needs a new certificate: put ca.crt and ca.key back into ${authority.directory}, or a certificate of your own into tls/${id} there.`
   if (changes.certificate === 'supplied' && supplied !== undefined) {
     if (supplied.validTo < now) return `tls/${id}/tls.crt has expired: replace it, or remove its folder.`
+    if (supplied.validFrom > now) return `tls/${id}/tls.crt is not valid yet: deploy it later.`
+    if (!supplied.isFromOwnCa && inUse.some((one) => one.isFromOwnCa) && !wishes.overwrite)
+      return `Clients with ca.crt would refuse tls/${id}/tls.crt: complete its chain, or first add its CA to their ca.crt and yours.`
     if (!supplied.fitsAddress && !wishes.installOnly && !wishes.overwrite)
       return `tls/${id}/tls.crt is not for ${wanted.own.http}: replace it, or give --overwrite if clients use another name.`
   }

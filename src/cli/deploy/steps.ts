@@ -13,7 +13,7 @@ import type { Fleet } from './fleet.ts'
 import { servingCluster } from './health.ts'
 import { shippedFile } from './local.ts'
 import type { Step } from './plan.ts'
-import { paths, stamped, unitDirectory } from './sent-files.ts'
+import { originOf, paths, stamped, unitDirectory } from './sent-files.ts'
 import type { Situation } from './situation.ts'
 import { base64, type Call } from './ssh.ts'
 
@@ -101,7 +101,7 @@ function* fileChanges(machine: Machine, changes: Changes, { situation, certifica
   if (changes.hold === false) yield ['set_variable', 'TRIVET_HOLD_UPGRADE']
   if (certificate) {
     yield ['write_certificate', base64(certificate.cert), base64(certificate.key)]
-    if (machine.hasBackupTimer && authority.cert) yield write(paths.ca, authority.cert)
+    if (machine.backup !== 'off' && authority.cert) yield write(paths.ca, authority.cert)
   }
   if (changes.settings) yield write(paths.config, stamped(configText))
   if (changes.unit) yield write(paths.unit, stamped(situation.unitText))
@@ -139,5 +139,7 @@ async function setUpBackup(machine: Machine, { fleet, situation }: Run): Promise
     const path = `${unitDirectory}/${unit}`
     if ((await shell.readFile(path)) === undefined) await shell.run(write(path, shippedFile(unit)))
   }
-  await shell.run(write(paths.backupVariables, `${variables.join('\n')}\n`), ['start_backups'])
+  if (machine.backupVariables !== undefined && originOf(machine.backupVariables) !== 'sent')
+    await shell.run(['keep_copy', paths.backupVariables])
+  await shell.run(write(paths.backupVariables, stamped(variables.join('\n'))), ['start_backups'])
 }

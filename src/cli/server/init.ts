@@ -14,6 +14,7 @@ import { isDisplayName, isName } from '../../store/model/names.ts'
 import { isSshDestination, listInDeployFile } from '../deploy/deploy-file.ts'
 import { adminTokenVariable, defaultHistory } from '../dev/plan.ts'
 import { shortPath } from '../shell.ts'
+import { checkFileSystem } from './file-system.ts'
 import { newSecret, writeDurably } from './new-files.ts'
 
 export type InitOptions = {
@@ -50,6 +51,7 @@ export async function init(options: InitOptions): Promise<string> {
   await mkdir(dirname(directory), { recursive: true })
   const draftDirectory = await mkdtemp(join(dirname(directory), `.${basename(directory)}-`))
   try {
+    await checkFileSystem(draftDirectory, '--directory')
     const peerIds: string[] = []
     for (const { id } of nodes) peerIds.push((await loadPeerKey(join(draftDirectory, id))).peer)
     await writeDurably(join(draftDirectory, 'admin.token'), `${newSecret()}\n`, 0o600)

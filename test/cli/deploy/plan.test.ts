@@ -38,6 +38,9 @@ const goingBack = { ...oldVersion, upgrade: { commandVersion: commandVersion - 1
 const fourthNode = { nodes: 4, memberCount: 3, machines: { n4: { ...empty, key } }, health: { n4: stopped } }
 const newMachine = { machines: { n2: { ...empty, key } }, health: { n2: stopped } }
 const editedConfig = { machines: { n2: { configText: `${stamped(configOf(3))}threads: 4\n` } } }
+const supplying = (facts: object) => ({
+  machines: { n2: { suppliedCertificate: { ...certificate, text: 'two', ...facts } } },
+})
 const heldNote = expect.stringMatching(/^Upgrades are held/)
 
 describe('the plan', () => {
@@ -160,6 +163,12 @@ describe('the plan', () => {
     expect(from(-2 * dayMs)).toEqual([expect.stringContaining('tls/n2 is not sent')])
   })
 
+  it("sets up the backup again when its node's address has changed", () => {
+    const withPort = (port: number) =>
+      linesOf({ machines: { n2: { backup: 'on', backupVariables: stamped(`https://10.0.0.2:${port}`) } } })
+    expect([7001, 7002].map(withPort)).toEqual([[], ['set up the daily backup on n2, and take the first']])
+  })
+
   it('accepts an edit on a machine that the operator has taken over, or overwrites it when asked', () => {
     expect(linesOf({ ...editedConfig, settings: 'threads: 4' })).toContain('restart n2 on m2: cluster.yml')
     expect(linesOf({ ...editedConfig, wishes: { overwrite: true } }).at(-1)).toContain('kept as')
@@ -217,6 +226,10 @@ it.each<[string, Differences, RegExp]>([
     /in threads:/,
   ],
   ['an edited unit', { machines: { n2: { unitText: '[Service]\nNice=5\n' } } }, /systemctl edit/],
+  ['a certificate that clients do not trust', supplying({ isFromOwnCa: false }), /would refuse/],
+  ['a certificate for another host', supplying({ fitsAddress: false }), /is not for/],
+  ['an expired certificate', supplying({ validTo: -1 }), /has expired/],
+  ['a certificate of tomorrow', supplying({ validFrom: dayMs }), /not valid yet/],
   ['a lost CA', { ...fourthNode, directory: { authority: noCa } }, /put ca.crt and ca.key back/],
   [
     'another CA',
@@ -244,6 +257,7 @@ it.each<[string, Differences, boolean]>([
   ['two of five are down', { nodes: 5, members: { n3: absent, n4: absent } }, false],
   ['one of four is down', { nodes: 4, members: { n3: absent } }, false],
   ['a learner stands in for a voter', { nodes: 4, members: { n3: absent, n4: { voter: false } } }, false],
+  ['the others do not reach each other', { apart: ['n1', 'n3'] }, false],
   ['another is not admitted', { members: { n3: { admitted: false } } }, false],
   ['another is not ready', { health: { n3: { state: 'not-ready' } } }, false],
   ['it is a read replica', { nodes: 4, members: { n2: { voter: false }, n3: absent } }, true],

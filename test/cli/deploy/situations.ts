@@ -22,6 +22,8 @@ export type Differences = Partial<Pick<Situation, 'wishes'>> & {
   readonly machines?: ByNode<Machine>
   readonly health?: ByNode<NodeHealth>
   readonly members?: ByNode<MemberDescription>
+  /** Nodes that reach the others, but not each other. */
+  readonly apart?: readonly string[]
   readonly memberCount?: number
   readonly upgrade?: Partial<NonNullable<ClusterDescription['upgrade']>>
 }
@@ -83,7 +85,7 @@ export function situationWith(differences: Differences): Situation {
       ...{ releases: [release], release, freeBytes: { releases: 1e9, data: 1e9 } },
       ...{ variables: { TRIVET_NODE: id }, data: wanted.own.data, hasData: true, peer, keyPaths: [] },
       ...{ presentCertificate: certificate, suppliedCertificate: undefined },
-      ...{ isDisabled: false, isRestartDue: false, hasBackupTimer: false },
+      ...{ isDisabled: false, isRestartDue: false, backup: 'off', backupVariables: undefined },
       ...of(differences.machines, id),
     }
   })
@@ -110,6 +112,7 @@ export function situationWith(differences: Differences): Situation {
           version: '1.0.0',
           self: node.id === id,
         },
+        ...(node.id !== id && [id, node.id].every((one) => differences.apart?.includes(one)) && absent),
         ...of(differences.members, node.id),
       })),
     },

@@ -57,7 +57,7 @@ case "$(basename "$0") ${1:-}" in
   'systemctl start') [ "$2" != trivet ] || start ;;
   'systemctl show') ! kill -0 "$(cat "$MACHINE/pid")" || printf 'ActiveState=active\nInvocationID=%s\n' "$(cat "$MACHINE/pid")" ;;
   'systemctl reload') kill -HUP "$(cat "$MACHINE/pid")" ;;
-  'systemctl is-enabled' | 'systemctl daemon-reload' | 'systemctl reset-failed') ;;
+  'systemctl is-'* | 'systemctl daemon-reload' | 'systemctl reset-failed') ;;
   journalctl\ *) tail "$MACHINE/output" ;;
   'systemctl restart') stop TERM && start ;;
   'systemctl kill') stop KILL ;;
