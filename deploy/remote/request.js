@@ -8,12 +8,18 @@ import net from 'node:net'
 import { text } from 'node:stream/consumers'
 import tls from 'node:tls'
 
-/** Prints a JSON array with the status and body of each response. Status 0 means that there was none. */
+/**
+ * Prints a JSON array with the status and body of each response. Status 0 means that there was none. Stops at
+ * the first failure, so that a node that is not ready does not fill its log with refused requests.
+ */
 export async function printResponses(address, requests) {
-  const responses = requests.map((request) =>
-    send(address, request).catch((error) => ({ status: 0, body: error.message })),
-  )
-  process.stdout.write(JSON.stringify(await Promise.all(responses)), () => process.exit())
+  const responses = []
+  for (const request of requests) {
+    const response = await send(address, request).catch((error) => ({ status: 0, body: error.message }))
+    responses.push(response)
+    if (response.status !== 200) break
+  }
+  process.stdout.write(JSON.stringify(responses), () => process.exit())
 }
 
 async function send(address, { method = 'GET', path, token, body }) {

@@ -32,7 +32,7 @@ type Response = { readonly status: number; readonly body: ReturnType<typeof JSON
 
 const loopbackOfWildcard: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' }
 
-/** Sends requests from a machine to its own node. */
+/** Sends requests from a machine to its own node, until one fails. */
 export async function callNode(
   shell: Shell,
   { config, own }: NodeSetup,
