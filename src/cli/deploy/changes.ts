@@ -84,11 +84,17 @@ function isHeld({ variables }: Machine): boolean {
  * computer cannot close the way back by accident.
  */
 export function shouldHold(situation: Situation): boolean {
-  const { wishes, machines, release, survey } = situation
+  const { wishes, machines, survey } = situation
   if (wishes.hold !== undefined) return wishes.hold
   const upgrade = servingCluster(survey)?.upgrade
   if (machines.some(isHeld) || (upgrade?.withSetting.length ?? 0) > 0) return true
-  if (wishes.installOnly) return false
+  return !wishes.installOnly && changesVersion(situation)
+}
+
+/** True also if a member's version is not known. */
+export function changesVersion(situation: Situation): boolean {
+  const { machines, release, survey } = situation
+  const upgrade = servingCluster(survey)?.upgrade
   const hasOtherVersion = machines.some((one) => one.hasData && versionOf(one, situation) !== release.version)
   // Two builds with the same version number can differ in their formats.
   return hasOtherVersion || (upgrade?.wayBack === 'closed' && upgrade.commandVersion < release.commandVersion)
@@ -96,11 +102,11 @@ export function shouldHold(situation: Situation): boolean {
 
 function editedFiles(machine: Machine, situation: Situation, settings: readonly string[]): string[] {
   const { configText, unitText } = machine
+  const origin = configText === undefined ? 'sent' : originOf(configText)
   // These differences come from `trivet init --join`, and not from an edit on the machine.
   const newNodes = situation.machines.filter(({ key, hasData }) => key !== undefined && !hasData)
   const isOfNewNode = (setting: string) => newNodes.some(({ id }) => `${setting}.`.startsWith(`nodes.${id}.`))
-  const isConfigEdited =
-    configText !== undefined && originOf(configText) !== 'sent' && !settings.every(isOfNewNode)
+  const isConfigEdited = origin === 'edited' || (origin === 'unknown' && !settings.every(isOfNewNode))
   const isUnitEdited =
     unitText !== undefined &&
     originOf(unitText) !== 'sent' &&
@@ -130,7 +136,9 @@ function certificateChange(machine: Machine, situation: Situation): Changes['cer
   )
     return 'supplied'
   if (present === undefined) return 'make'
-  const hasMoved = !present.fitsAddress && machine.present?.own.http !== machine.wanted.own.http
+  const hostOf = ({ own }: Machine['wanted']) => new URL(own.http).hostname
+  const hasMoved =
+    !present.fitsAddress && hostOf(machine.present ?? machine.wanted) !== hostOf(machine.wanted)
   const canRenew = present.isFromOwnCa && directory.authority.hasKey
-  return canRenew && (hasMoved || expiresSoon(machine, situation)) ? 'make' : undefined
+  return hasMoved || (canRenew && expiresSoon(machine, situation)) ? 'make' : undefined
 }

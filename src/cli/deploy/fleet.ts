@@ -9,6 +9,7 @@ import {
   probe,
   type Request,
   restartObstacle,
+  restartObstacleWithoutToken,
   type Survey,
   servingCluster,
 } from './health.ts'
@@ -64,14 +65,23 @@ export class Fleet implements Disposable {
   }
 
   /** `wasServing` is false if the run began without a leader. An outage cannot get worse. */
-  async untilSafeToRestart({ id }: Machine, { wasServing }: { readonly wasServing: boolean }): Promise<void> {
+  async untilSafeToRestart(
+    machine: Machine,
+    { wasServing }: { readonly wasServing: boolean },
+  ): Promise<void> {
+    const { id } = machine
     for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
       const survey = await this.#survey(this.#machines)
-      const obstacle = restartObstacle(id, survey)
+      const isReady = survey.get(id)?.state === 'ready'
+      const obstacle =
+        isReady && this.#directory.adminToken === undefined
+          ? await restartObstacleWithoutToken(this.shellOf(machine), machine)
+          : restartObstacle(id, survey)
       if (obstacle === undefined || survey.get(id)?.invocation === undefined) return
       // A silent node may serve at a port that no file names any more. Those restarted before it will tell.
       const mayServeUnseen = survey.get(id)?.state === 'silent'
-      if (!wasServing && !servingCluster(mayServeUnseen ? await this.settledSurvey() : survey)) return
+      if (!wasServing && !isReady && !servingCluster(mayServeUnseen ? await this.settledSurvey() : survey))
+        return
       if (performance.now() > deadline) throw new Error(`${id} is not restarted: ${obstacle}.`)
     }
   }

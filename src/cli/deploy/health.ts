@@ -1,5 +1,6 @@
 // Asks the nodes how they are, and decides whether one of them may be restarted.
 
+import { parseAddress } from '../../node/model/addresses.ts'
 import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { joinNames } from '../../protocol/diagnosis.ts'
 import { type Machine, type NodeSetup, parseVariables } from './facts.ts'
@@ -32,7 +33,7 @@ type Response = { readonly status: number; readonly body: ReturnType<typeof JSON
 
 const loopbackOfWildcard: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' }
 
-/** Sends requests from a machine to its own node, until one fails. */
+/** Sends requests from a machine to a node, until one fails. */
 export async function callNode(
   shell: Shell,
   { config, own }: NodeSetup,
@@ -66,6 +67,23 @@ export async function probe(shell: Shell, machine: Machine, token: string | unde
     return { invocation, state, reason, setup, view }
   }
   return { invocation, state: 'silent', reason }
+}
+
+/**
+ * Like `restartObstacle`, for callers of `install.sh` that have no token. Nothing tells them which nodes vote,
+ * so all the others must be ready.
+ */
+export async function restartObstacleWithoutToken(
+  shell: Shell,
+  { id, wanted: { config } }: Machine,
+): Promise<string | undefined> {
+  for (const other of config.nodes.filter((node) => node.id !== id)) {
+    const own = { ...other, listen: { ...other.listen, http: parseAddress(other.http) ?? other.listen.http } }
+    const [readiness] = await callNode(shell, { config, own }, [{ path: '/readyz' }])
+    if (readiness?.status !== 200)
+      return `${other.id} is not ready, and without admin.token all others must be`
+  }
+  return undefined
 }
 
 function listensElsewhere(machine: Machine): machine is Machine & { readonly present: NodeSetup } {

@@ -96,8 +96,7 @@ function* update(machine: Machine, situation: Situation): Iterable<Step> {
 
 function* finishingSteps(situation: Situation): Iterable<Step> {
   const { machines, directory, wishes } = situation
-  if (directory.bootstrap && (hasAllNodes(situation) || !isBootstrap(situation)))
-    yield { type: 'endBootstrap' }
+  if (directory.bootstrap) yield { type: 'endBootstrap' }
   if (wishes.installOnly) return
   const hasSecret = (one: Machine) =>
     'TRIVET_ADMIN_TOKEN' in one.variables || changesOf(one, situation).secret
@@ -116,6 +115,8 @@ function hasStaleBackup({ backup, backupVariables, wanted }: Machine): boolean {
 
 function* notesOf(situation: Situation): Iterable<string> {
   const cluster = servingCluster(situation.survey)
+  if (isBootstrap(situation) && hasAllNodes(situation) && !situation.machines.some(({ hasData }) => hasData))
+    yield 'This creates a new, empty cluster.'
   for (const machine of situation.machines) {
     const { id, presentCertificate: present, suppliedCertificate: supplied } = machine
     const { effect, edited, settings, certificate } = changesOf(machine, situation)

@@ -4,7 +4,7 @@ import { isIPv4 } from 'node:net'
 import { isLoopback, multiaddrHost } from '../../node/model/addresses.ts'
 import { joinNames } from '../../protocol/diagnosis.ts'
 import { commandVersion } from '../../store/model/features.ts'
-import { type Changes, changesOf, managesCertificate } from './changes.ts'
+import { type Changes, changesOf, changesVersion, managesCertificate } from './changes.ts'
 import type { Machine } from './facts.ts'
 import { restartObstacle, servingCluster } from './health.ts'
 import { originOf, paths } from './sent-files.ts'
@@ -71,7 +71,8 @@ function wrongCluster(situation: Situation): string | undefined {
   if (isBootstrap(situation)) return wrongBootstrap(situation)
   if (cluster === undefined) {
     const [id, health] = [...survey].find(([, { state }]) => state === 'ready') ?? []
-    if (health !== undefined)
+    const needsNoToken = wishes.installOnly && situation.directory.adminToken === undefined
+    if (health !== undefined && !needsNoToken)
       return `${id} does not tell the cluster's health (${health.reason}): admin.token, or without that file TRIVET_TOKEN, must have an admin's current secret.`
     if (hasAllNodes(situation) && !machines.some(({ hasData }) => hasData))
       return 'No machine has the data of this cluster: mount the disks, or restore a backup into a new cluster. Only if the cluster has never run, put "bootstrap: true" into deploy.yml.'
@@ -106,7 +107,7 @@ function wrongMembership({ machine, changes, situation }: Subject): string | und
   if ((changes.key || isNew) && member !== undefined && member.role !== 'unknown')
     return `The member ${id} (peer ${member.peer}) runs on another machine than ${ssh}: correct cluster.yml and deploy.yml, or stop that node to replace it.`
   if (isNew && (key === undefined || machine.hasData))
-    return `${id} is not a member of the cluster: take it out of cluster.yml, or empty its machine and run "${join}".`
+    return `${id} is not a member of the cluster: take it out of cluster.yml, or stop it, move ${data} away with its key, and run "${join}".`
   const mayGetKey = key !== undefined && (isNew || isBootstrap(situation) || situation.wishes.installOnly)
   if (!changes.key || mayGetKey) return undefined
   if (key !== undefined && member === undefined)
@@ -127,8 +128,8 @@ function wrongVersion(situation: Situation): string | undefined {
     return `The way back to ${release.version} is closed, because it cannot read the data: deploy a later version.`
   if (newer !== undefined && wishes.package === undefined)
     return `The cluster runs Trivet ${newer}, and this command is ${release.version}: install ${newer} here, or give --package to go back.`
-  if (newer !== undefined && wishes.hold === false)
-    return `Ending the hold while nodes run ${newer} could close the way back: go back first, and end the hold afterwards.`
+  if (wishes.hold === false && (wishes.installOnly ? newer !== undefined : changesVersion(situation)))
+    return `Not all nodes run Trivet ${release.version}, so ending the hold would close the way back untried: deploy that version first, or give the version that they run with --package.`
   const newKeys = machines[0]?.wanted.config.newKeys ?? []
   if (release.commandVersion >= commandVersion || newKeys.length === 0) return undefined
   return `Trivet ${release.version} refuses these settings of cluster.yml, so change them first: ${newKeys.join(', ')}.`
@@ -179,7 +180,7 @@ function editedFile({ machine, changes, situation: { wishes } }: Subject): strin
     !wishes.overwrite &&
     !(wishes.installOnly && originOf(text) === 'unknown')
   const orOverwrite = 'or run trivet deploy --overwrite'
-  if (isProtected(paths.config, machine.configText))
+  if (isProtected(paths.config, machine.configText) && changes.settings?.length !== 0)
     return `${paths.config} on ${machine.ssh} is not as trivet deploy sent it, and differs from yours in ${changes.settings?.join(', ')}: make yours the same, ${orOverwrite}.`
   if (isProtected(paths.unit, machine.unitText))
     return `${paths.unit} on ${machine.ssh} was edited: make that change with "systemctl edit trivet" instead, and run trivet deploy --overwrite.`
@@ -219,6 +220,6 @@ function wrongCertificate({ machine, changes, situation }: Subject): string | un
 function missingQuorum({ machine, changes, situation: { survey } }: Subject): string | undefined {
   if (changes.effect !== 'restart' || [...survey.values()].some(({ state }) => state !== 'ready'))
     return undefined
-  const obstacle = restartObstacle(machine.id, survey)
+  const obstacle = servingCluster(survey) && restartObstacle(machine.id, survey)
   return obstacle && `${machine.id} needs a restart, but ${obstacle}: follow trivet status first.`
 }

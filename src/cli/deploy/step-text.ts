@@ -22,7 +22,7 @@ export function stepText(step: Step, situation: Situation): string {
       if (step.replaces) return `replace the member ${step.machine.id} by the new node`
       return `add ${step.machine.id} as a ${step.machine.readOnly ? 'read replica' : 'voter'}`
     case 'endBootstrap':
-      return 'turn off bootstrap in deploy.yml'
+      return 'turn off bootstrap in deploy.yml, once the cluster serves'
     case 'removeSecret':
       return `remove the admin's secret from ${names}`
     case 'removeKeys':

@@ -14,7 +14,7 @@ import { servingCluster } from './health.ts'
 import { shippedFile } from './local.ts'
 import type { Step } from './plan.ts'
 import { originOf, paths, stamped, unitDirectory } from './sent-files.ts'
-import type { Situation } from './situation.ts'
+import { hasAllNodes, type Situation } from './situation.ts'
 import { base64, type Call } from './ssh.ts'
 
 export type Run = {
@@ -55,7 +55,9 @@ export async function runStep(step: Step, run: Run): Promise<void> {
       return fleet.administer({ method: 'POST', path: '/v1/cluster/members', body })
     }
     case 'endBootstrap':
-      return endBootstrap(path)
+      // `install.sh` may be called for one node after the other, and only its last call creates the cluster.
+      if (hasAllNodes(run.situation) || servingCluster(await fleet.settledSurvey())) await endBootstrap(path)
+      return
     case 'removeSecret':
       for (const machine of step.machines)
         await fleet.shellOf(machine).run(['set_variable', 'TRIVET_ADMIN_TOKEN'])

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { changesOf } from '../../../src/cli/deploy/changes.ts'
-import { restartObstacle } from '../../../src/cli/deploy/health.ts'
+import { restartObstacle, servingCluster } from '../../../src/cli/deploy/health.ts'
 import { plan } from '../../../src/cli/deploy/plan.ts'
 import { stamped } from '../../../src/cli/deploy/sent-files.ts'
 import { stepText } from '../../../src/cli/deploy/step-text.ts'
@@ -54,10 +54,11 @@ describe('the plan', () => {
         (n) => `start n${n} on m${n}: Trivet 1.0.0, service, peer key, certificate, cluster.yml`,
       ),
       'wait until n1, n2 and n3 are ready',
-      'turn off bootstrap in deploy.yml',
+      'turn off bootstrap in deploy.yml, once the cluster serves',
       "remove the admin's secret from n1, n2 and n3",
       "remove this computer's copy of the peer key of n1, n2 and n3",
       'set up the daily backup on n2, and take the first',
+      'This creates a new, empty cluster.',
     ])
   })
 
@@ -66,6 +67,7 @@ describe('the plan', () => {
       const situation = situationWith(differences)
       return situation.machines.filter((machine) => changesOf(machine, situation).secret).length
     }
+    expect(receivers({ directory: { bootstrap: true }, health: { all: stopped } })).toBe(0)
     expect([firstRun, fourthNode, { ...fourthNode, directory: { bootstrap: true } }].map(receivers)).toEqual([
       3, 0, 0,
     ])
@@ -127,11 +129,21 @@ describe('the plan', () => {
     ])
   })
 
-  it('holds a new version, unless it is to finish', () => {
+  it('holds a new version', () => {
     expect(linesOf(newVersion).slice(1)).toEqual([...rolling('restart', 'Trivet 1.1.0, hold'), heldNote])
-    expect(linesOf({ ...newVersion, wishes: { hold: false } }).slice(1)).toEqual(
-      rolling('restart', 'Trivet 1.1.0'),
-    )
+  })
+
+  it('keeps a hold that only a member outside the run has', () => {
+    expect(linesOf({ only: ['n2'], upgrade: { withSetting: ['n3'] } })).toContain('restart n2 on m2: hold')
+  })
+
+  it('believes the node with the latest term', () => {
+    const { survey } = situationWith({})
+    const views = [...survey].map(([id, health]) => {
+      const view = health.view && { ...health.view, ...(id !== 'n1' && { term: 3, leader: 'n2' }) }
+      return [id, { ...health, view }] as const
+    })
+    expect(servingCluster(new Map(views))?.leader).toBe('n2')
   })
 
   it('spreads a hold that one machine has, and ends it only when asked', () => {
@@ -201,11 +213,35 @@ it.each<[string, Differences, RegExp]>([
   ['a removed member', { nodes: 4, memberCount: 3 }, /^n4 is not a member/],
   ['a refused token', { health: { all: { view: undefined } } }, /admin.token/],
   ['a closed way back', { ...oldVersion, wishes: { package: 'old.tgz' } }, /is closed/],
+  ['ending the hold of a version that has not run', { ...newVersion, wishes: { hold: false } }, /untried/],
+  [
+    'a way back that is closing',
+    { ...oldVersion, upgrade: { ...goingBack.upgrade, wayBack: 'closing' } },
+    /is closed/,
+  ],
+  [
+    'a removed member whose key is still here',
+    { nodes: 4, memberCount: 3, machines: { n4: { key } } },
+    /not a member/,
+  ],
+  [
+    'a move without the key of the CA',
+    {
+      directory: { authority: { ...noCa, cert: 'ca' } },
+      machines: {
+        n2: {
+          present: situationWith({}).machines[0]?.wanted,
+          presentCertificate: { ...certificate, fitsAddress: false },
+        },
+      },
+    },
+    /needs a new certificate/,
+  ],
   ['an older command', goingBack, /give --package/],
   [
     'going back without the hold',
     { ...goingBack, wishes: { package: 'old.tgz', hold: false } },
-    /go back first/,
+    /deploy that version first/,
   ],
   ['another processor', { machines: { n2: { arch: undefined } } }, /x64 or arm64/],
   [

@@ -53,6 +53,25 @@ async function script(): Promise<void> {
     rm -r cluster/n4 tls`,
     /n4 is started on 10.0.0.4.*n4 is a voter/s,
   )
+  await run(`rm cluster/admin.token && TRIVET_TOKEN= ${install} n4=10.0.0.4`, /restart n4/)
+}
+
+async function movedPorts(): Promise<void> {
+  await prepareCloud()
+  await run(`${deploy} --backup n1`)
+  await run(`for n in 1 2 3; do machine on $n ip rule add dport 7102 blackhole; done`)
+  await besideWriter(async () => {
+    await fails(
+      `sed -i s/7101/7102/ cluster/cluster.yml && ${deploy} --timeout 30s`,
+      /is not restarted: .* cut off/,
+    )
+    await run(`sed -i s/7102/7101/ cluster/cluster.yml && ${deploy}`, /3 of 3/)
+  })
+  // No file names the ports at which the nodes still serve.
+  await run(
+    `sed -i s/7001/7002/ cluster/cluster.yml /machines/?/var/lib/trivet/cluster.yml && ${deploy}`,
+    /daily backup on n1.*3 of 3/s,
+  )
 }
 
 async function obstacles(): Promise<void> {
@@ -132,6 +151,7 @@ export const mishapCases = {
   command: () => harm(deploy),
   script,
   obstacles,
+  'moved-ports': movedPorts,
   'interrupted-install': interruptedInstall,
   'interrupted-upgrade': interruptedUpgrade,
 }
