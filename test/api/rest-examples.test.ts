@@ -30,7 +30,7 @@ beforeAll(async () => {
 afterAll(() => fixture.close())
 
 // The example of a watch ends only with the node's next `progress` event, which can take 5 s.
-test('every example in docs/rest.md prints the documented output', { timeout: 60_000 }, async () => {
+test('every example in docs/rest.md prints the documented output', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-rest-'))
   onTestFinished(() => rm(directory, { recursive: true }))
   await mkdir(join(directory, 'data'))
@@ -63,7 +63,9 @@ function pagesOfRoutes(): readonly string[] {
   const texts = readdirSync(folder).map((file) => readFileSync(resolve(folder, file), 'utf8'))
   const documented = new Set(fixture.operations.map(({ path }) => path))
   const urls = texts
-    .flatMap((text) => Array.from(text.matchAll(/\burl: '([^']+)'/g), ([, url = '']) => routeTemplateOf(url)))
+    .flatMap((text) =>
+      Array.from(text.matchAll(/\burl: '(\/[^']*)'/g), ([, url = '']) => routeTemplateOf(url)),
+    )
     .filter((url) => !documented.has(url))
   const isLoaded = (url: string) => urls.some((page) => url.startsWith(`${page}/`))
   // `/docs` is not in the route files, because a plugin adds it.

@@ -14,4 +14,4 @@ it('every route, field, command, flag, metric and export of an older release (f1
       .split('\n')
       .filter((fact) => !today.has(fact)),
   ).toEqual([])
-}, 60_000)
+})

@@ -40,4 +40,4 @@ it("entries deleted from a TransientMap are freed by V8's minor garbage collecti
   const flags = ['--expose-gc', '--initial-old-space-size=256', '--input-type=module']
   const { stdout } = await promisify(execFile)(process.execPath, [...flags, '-e', script])
   expect(Number(stdout)).toBeLessThan(0.2)
-}, 60_000)
+})

@@ -11,7 +11,8 @@ import { SimulatedCluster } from '../support/simulated-cluster.ts'
 const hourMs = 3_600_000
 
 it('a partitioned node serves a stale read only if its data is as recent as the client requires (rule 36)', async () => {
-  await using cluster = await SimulatedCluster.start({ nodes: 3, seed: 1 })
+  // The cluster runs in real time, and a stall of a busy machine must not change its leader.
+  await using cluster = await SimulatedCluster.start({ nodes: 3, seed: 1, electionMs: 10_000 })
   await cluster.ready()
   await cluster.set('n1', 'k', 'value', 15_000)
   await cluster.read('n1', 'k', 15_000)

@@ -4,8 +4,6 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { reference, referencePath } from '../../../scripts/reference.ts'
 
-it("the SDK reference in the docs matches the reference generated from the SDK's types", {
-  timeout: 60_000,
-}, () => {
+it("the SDK reference in the docs matches the reference generated from the SDK's types", () => {
   expect(readFileSync(referencePath, 'utf8'), 'Run "npm run reference".').toBe(reference())
 })
