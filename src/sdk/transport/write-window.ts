@@ -19,6 +19,8 @@ const maxExemptWork = 4
 /** The rate that a new client assumes, and the lowest rate, in operations per millisecond. */
 const initialRate = 6
 const minRate = 2
+/** A short timeout does not shrink the first window, because it leaves few round trips in which to grow. */
+const minFirstWindow = 7500
 /**
  * The window grows once in each round trip. If a timeout has fewer round trips than this, writes would time out
  * in the queue while the cluster is idle. The client then leaves it to the nodes to refuse an overload.
@@ -36,7 +38,7 @@ export class WriteWindow {
   /** The writes that wait for room, oldest first, each with the function that lets it continue. */
   readonly #waiting = new Map<WindowedWrite, () => void>()
   #workInFlight = 0
-  #rate = initialRate
+  #rate: number
   readonly #roundTrips: Pick<RoundTripEstimator, 'lowestMs'>
   /** The lowest latency of a write. Undefined until a write has run without a burst that could explain it. */
   #idleLatencyMs: number | undefined
@@ -47,6 +49,7 @@ export class WriteWindow {
   constructor(callTimeoutMs: number, roundTrips: Pick<RoundTripEstimator, 'lowestMs'>) {
     this.#callTimeoutMs = callTimeoutMs
     this.#periodMs = callTimeoutMs / 4
+    this.#rate = Math.max(initialRate, minFirstWindow / this.#periodMs)
     this.#roundTrips = roundTrips
   }
 

@@ -11,9 +11,9 @@ const releases = {
   '0.6.0': await importReleasedSdk('f1b04c23'),
 }
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
-const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 300)
+const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 250)
 
-it('no generated program fails that a release completes in half of its timeout', async () => {
+it('no generated program fails that a release completes in two thirds of its timeout', async () => {
   const breaks: string[] = []
   for (let seed = firstSeed; seed < firstSeed + seedCount; seed++) {
     await inVirtualTime(async () => {

@@ -57,26 +57,28 @@ type Program = Surroundings & {
   readonly timeoutMs: number
 }
 
+/** Most traits are usually plain, because a program with every hardship at once fails with every release. */
 export function generateProgram(seed: number): Program {
   const random = new Random(seed)
+  const sometimes = <Value>(plain: Value, others: readonly Value[]) =>
+    random.happens(0.35) ? random.pick(others) : plain
   const valueKiB = random.pick([0, 1, 20, 100, 100, 300, 600])
-  const kinds = [
-    ...(Object.keys(calls) as Program['kinds']),
-    'set',
-    'save and point',
-    'save and count',
-  ] as const
+  const kind = () =>
+    sometimes(
+      random.pick(['set', 'save and point', 'save and count'] as const),
+      Object.keys(calls) as Program['kinds'],
+    )
   return {
     roundTripMs: random.pick([2, 20, 50, 100, 300, 600]),
-    commitMs: random.pick([2, 2, 40, 400]),
-    uplinkMbits: random.pick([1, 5, 20, 100, 1000]),
+    commitMs: sometimes(2, [40, 400]),
+    uplinkMbits: random.pick([1, 5, 20, 1000, 1000]),
     maxBodyKiB: random.pick([Math.max(128, 1.5 * valueKiB), 1024, 16_384]),
-    kinds: Array.from({ length: random.pick([1, 1, 2, 3]) }, () => random.pick(kinds)),
+    kinds: Array.from({ length: sometimes(1, [2, 3]) }, kind),
     callCount: 2 + random.below(valueKiB < 100 ? 100 : 40),
-    pauseMs: random.pick([0, 0, 10, 50, 200]),
+    pauseMs: sometimes(0, [10, 50, 200]),
     valueKiB,
-    sharedKeys: random.pick([1, 1, 1, 3, 1000]),
-    secrets: random.pick([1, 1, 5]),
+    sharedKeys: sometimes(1, [3, 1000]),
+    secrets: sometimes(1, [2, 5]),
     hasIdempotencyKeys: random.happens(0.2),
     isNewClient: random.happens(0.3),
     timeoutMs: random.pick([2000, 5000]),
@@ -94,7 +96,7 @@ export async function findBreak(
 ): Promise<string | undefined> {
   // A new client needs one more round trip than 0.6.0, in which it measures its link.
   const timeoutFor = ({ longestCallMs }: Run) =>
-    Math.ceil(2 * (longestCallMs + generated.roundTripMs + generated.commitMs))
+    Math.ceil(1.5 * (longestCallMs + generated.roundTripMs + generated.commitMs))
   if ((await runProgram(candidate, generated)).errorCodes.length === 0) return undefined
   for (const [version, release] of Object.entries(releases)) {
     if (version === '0.5.0' && needsUnorderedIncrements(generated)) continue

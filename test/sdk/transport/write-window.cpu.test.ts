@@ -6,7 +6,12 @@ import { expect, it } from 'vitest'
 import { connect, type Store, type TrivetError } from '../../../src/sdk/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 
-type Server = { readonly keysPerMs: number; readonly roundTripMs: number; isFull?: boolean }
+type Server = {
+  readonly keysPerMs: number
+  readonly roundTripMs: number
+  isFull?: boolean
+  readonly newClientTimeoutMs?: number
+}
 
 const keysPerCall = 500
 const written = { revision: 1, created: true, changed: true, deleted: true }
@@ -28,8 +33,10 @@ async function withServer(server: Server, test: (store: Store) => Promise<void>)
     return new Response(committed)
   }
   await simulate({ nodes: 1 }, async ({ endpoints, token }) => {
-    const store = connect({ endpoints, token, fetch }).store('default')
-    await store.set('opens the session', '')
+    const store = connect({ endpoints, token, fetch, timeout: server.newClientTimeoutMs ?? 5000 }).store(
+      'default',
+    )
+    if (server.newClientTimeoutMs === undefined) await store.set('opens the session', '')
     await test(store)
   })
 }
@@ -122,6 +129,17 @@ it('a client whose timeout has only a few round trips sends a burst at once', ()
   withServer({ keysPerMs: 10_000, roundTripMs: 1500 }, async (store) => {
     expect(new Set(await burst(store, 40))).toEqual(new Set(['done']))
   }))
+
+it.each([
+  [200, 40],
+  [500, 40],
+])(
+  'a new client with a short timeout completes its first burst: %i ms away, %i calls',
+  (roundTripMs, calls) =>
+    withServer({ keysPerMs: 10_000, roundTripMs, newClientTimeoutMs: 2000 }, async (store) => {
+      expect(new Set(await burst(store, calls))).toEqual(new Set(['done']))
+    }),
+)
 
 it('large values fill the window too', () =>
   withServer({ keysPerMs: 10, roundTripMs: 100 }, async (store) => {
