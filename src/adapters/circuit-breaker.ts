@@ -6,6 +6,7 @@
 // timers or promises (`sdk/support/runtime.ts`).
 
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
+import { rangeOptionsOf } from '../sdk/model/options.ts'
 import { maxStaleOf } from '../sdk/model/staleness.ts'
 import { isTransient, isTrivetError, queueTimeoutErrors } from '../sdk/support/failures.ts'
 import { hasIsolatedRequests } from '../sdk/support/runtime.ts'
@@ -140,8 +141,8 @@ export function withCircuitBreaker(
     deleteMany: (...args) => breaker.run(() => store.deleteMany(...args)),
     deleteRange: (...args) => breaker.run(() => store.deleteRange(...args)),
     incrementDetailed: (...args) => breaker.run(() => store.incrementDetailed(...args)),
-    getKeys: (options) => breaker.iterate(store.getKeys({ maxStale, ...options })),
-    entries: (options) => breaker.iterate(store.entries({ maxStale, ...options })),
+    getKeys: (range = {}) => breaker.iterate(store.getKeys({ maxStale, ...rangeOptionsOf(range) })),
+    entries: (range = {}) => breaker.iterate(store.entries({ maxStale, ...rangeOptionsOf(range) })),
   }
 }
 

@@ -206,6 +206,22 @@ export function checkOptions<Name extends CallName, Options extends object>(
       if (!acceptedOptionNames.has(option)) reportUnknownOption(callName, option, options[option])
 }
 
+/**
+ * Returns the options of a read of a range, where a string stands for the prefix. Throws `invalid-request` for a
+ * number or a list, because the read would otherwise cover the whole store.
+ */
+export function rangeOptionsOf<Options extends { readonly prefix?: unknown }>(
+  range: Options | string,
+): Options {
+  if (typeof range === 'string') return { prefix: range } as Options
+  if (typeof range === 'object' && !Array.isArray(range)) return range
+  throw new TrivetError(
+    'invalid-request',
+    'A range must be a prefix as a string, or options such as { prefix }',
+    { field: 'prefix' },
+  )
+}
+
 function reportUnknownOption(call: CallName, name: string, value: unknown): void {
   if (value === undefined || value === null) return
   const isTrivetOption = trivetOptionNames.has(normalizeName(name))

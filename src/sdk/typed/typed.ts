@@ -21,7 +21,7 @@ import {
   requireList,
   withJsonContentType,
 } from '../model/operations.ts'
-import { checkOptions } from '../model/options.ts'
+import { checkOptions, rangeOptionsOf } from '../model/options.ts'
 import type {
   DeleteManyOptions,
   DeleteOptions,
@@ -318,15 +318,16 @@ export class TypedStore<Input, Output = Input> {
   }
 
   /** Like `Store.getKeys`. `prefix`, `start` and `end` refer to keys without the prefix of this view. */
-  async *getKeys(options: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
+  async *getKeys(range: KeysOptions | string = {}): AsyncGenerator<string, void, undefined> {
+    const options = rangeOptionsOf(range)
     const keys = listWithoutLocks((query) => this.#store.getKeys(query), this.#withPrefixedRange(options))
     for await (const key of keys) yield key.slice(this.#prefix.length)
   }
 
-  async *entries({
-    onInvalid,
-    ...options
-  }: KeysOptions & OnInvalidOptions = {}): AsyncGenerator<TypedEntry<Output>, void, undefined> {
+  async *entries(
+    range: (KeysOptions & OnInvalidOptions) | string = {},
+  ): AsyncGenerator<TypedEntry<Output>, void, undefined> {
+    const { onInvalid, ...options } = rangeOptionsOf(range)
     const entries = listWithoutLocks((query) => this.#store.entries(query), this.#withPrefixedRange(options))
     for await (const entry of entries) {
       const typedEntry = await skipOnSchemaError(this.#decodeEntry(entry), onInvalid)
@@ -338,10 +339,8 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.list`. If locks or invalid values are left out, a page may have fewer entries than `limit`,
    * or none, and still have a cursor.
    */
-  async list({
-    onInvalid,
-    ...options
-  }: ListOptions & OnInvalidOptions = {}): Promise<Page<TypedEntry<Output>>> {
+  async list(range: (ListOptions & OnInvalidOptions) | string = {}): Promise<Page<TypedEntry<Output>>> {
+    const { onInvalid, ...options } = rangeOptionsOf(range)
     const page = await this.#store.list(this.#withPrefixedRange(options))
     const entries = await Promise.all(
       page.entries
@@ -352,7 +351,8 @@ export class TypedStore<Input, Output = Input> {
   }
 
   /** Counts keys without reading their values, so invalid values count too. */
-  async count(options: CountOptions = {}): Promise<KeyCount> {
+  async count(range: CountOptions | string = {}): Promise<KeyCount> {
+    const options = rangeOptionsOf(range)
     const count = await countWithoutLocks(
       (query) => this.#store.count(query),
       this.#withPrefixedRange(options),
@@ -362,10 +362,10 @@ export class TypedStore<Input, Output = Input> {
   }
 
   /** Like `Store.history`. A value from before a change of the schema may be invalid: see `onInvalid`. */
-  async *history({
-    onInvalid,
-    ...options
-  }: HistoryOptions & OnInvalidOptions = {}): AsyncGenerator<TypedChange<Output>, void, undefined> {
+  async *history(
+    range: (HistoryOptions & OnInvalidOptions) | string = {},
+  ): AsyncGenerator<TypedChange<Output>, void, undefined> {
+    const { onInvalid, ...options } = rangeOptionsOf(range)
     const selection =
       options.key === undefined
         ? { prefix: this.#prefix + (options.prefix ?? '') }
@@ -390,10 +390,8 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.watch`. If the watch hides the last change of a revision, such as a lock's key, it yields a
    * `progress` event instead.
    */
-  watch({
-    onInvalid,
-    ...options
-  }: WatchOptions & OnInvalidOptions = {}): AsyncIterable<TypedWatchEvent<Output>> {
+  watch(range: (WatchOptions & OnInvalidOptions) | string = {}): AsyncIterable<TypedWatchEvent<Output>> {
+    const { onInvalid, ...options } = rangeOptionsOf(range)
     const addPrefix = (names: WatchOptions['key']) =>
       [names ?? []].flat().map((name) => prefixedKey(this.#prefix, name))
     const prefix = addPrefix(options.prefix)
@@ -410,7 +408,8 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.mirror` with this schema. The mirror's keys include neither this view's prefix nor the option
    * `prefix`.
    */
-  async mirror(options: MirrorOptions = {}): Promise<Mirror<Output>> {
+  async mirror(range: MirrorOptions | string = {}): Promise<Mirror<Output>> {
+    const options = rangeOptionsOf(range)
     // Makes sure that the schema is a Standard Schema at all. Otherwise the mirror would open without an
     // error, report every value as invalid, and stay empty.
     if (typeof this.#schema?.['~standard']?.validate !== 'function')
