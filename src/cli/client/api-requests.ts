@@ -7,6 +7,7 @@ import { Administration } from '../../sdk/rest/administration.ts'
 import { toMilliseconds } from '../../sdk/support/duration.ts'
 import type { ApiRequest } from '../../sdk/transport/call.ts'
 import { parseEndpoints } from '../../sdk/transport/endpoints.ts'
+import { createFetchExchange } from '../../sdk/transport/exchange.ts'
 import { Requester } from '../../sdk/transport/requester.ts'
 import { parseResponse } from '../../sdk/transport/responses.ts'
 import type { ClusterAccess } from './connection.ts'
@@ -23,7 +24,7 @@ export class ApiClient implements Disposable {
       endpoints: parseEndpoints(endpoints),
       token,
       callTimeoutMs: toMilliseconds(timeout, 'timeout'),
-      fetch: (url, requestInit) => globalThis.fetch(url, requestInit),
+      exchange: createFetchExchange((url, requestInit) => globalThis.fetch(url, requestInit)),
       random: Math.random,
       discover: false,
       usesIdempotencyKeysInsteadOfSession: true,

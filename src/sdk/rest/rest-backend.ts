@@ -69,6 +69,9 @@ import { RestLeases } from './leases.ts'
 import { createRestUndoBackend } from './undo.ts'
 import { StoreWatcher } from './watch/watcher.ts'
 
+/** Proxies close a response that has made no progress for a minute, and a node does so after two. */
+const slowReaderMs = 60_000
+
 export class RestBackend implements Backend {
   readonly undo: UndoBackend
   /**
@@ -225,15 +228,21 @@ export class RestBackend implements Backend {
   async count(store: string, { limit, ...options }: CountOptions): Promise<KeyCount> {
     const path = `${storePath(store)}/count${listingQueryString({ ...options, reverse: false, limit: limit?.toString() })}`
     const parse = (line: ResponseFields) => ('counted' in line ? undefined : readBySchema(KeyCount, line))
-    for await (const count of this.#streamRows(path, options, parse)) if (count !== undefined) return count
-    throw new TrivetError('internal', 'The count ended without a result')
+    let count: KeyCount | undefined
+    for await (const row of this.#streamRows(path, options, parse, (row) => row !== undefined)) count = row
+    if (count === undefined) throw new TrivetError('internal', 'The count ended without a result')
+    return count
   }
 
-  /** Yields the lines of an NDJSON response up to its `end` line. Rejects if that line is missing. */
+  /**
+   * Yields the lines of an NDJSON response up to its `end` line or last row. Rejects if that is missing. Reads on to
+   * the end of the body, because cancelling the body would close its connection.
+   */
   async *#streamRows<Row>(
     path: string,
     { signal }: CallOptions,
     parse: (line: ResponseFields) => Row,
+    isLastRow?: (row: Row) => boolean,
   ): AsyncGenerator<Row, void, undefined> {
     const headers = { Accept: ndjsonType }
     const response = await this.#requester.send({
@@ -246,33 +255,51 @@ export class RestBackend implements Backend {
     })
     if (response.stream === undefined) throw interruptedListingError(response, 'it has no body')
     let rowCount = 0
+    let isComplete = false
+    let lastKey: unknown
+    let readerMs = 0
+    let cause: unknown
     try {
       for await (const lines of linesOf(response.stream, {
         idleTimeoutMs: this.#requester.callTimeoutMs,
         signal,
       })) {
+        const receivedAt = performance.now()
         for (const text of lines) {
-          if (text === '') continue
+          if (text === '' || isComplete) continue
           const line = requireFields(JSON.parse(text))
           if ('error' in line) throw errorFromProblemDocument(requireFields(line['error']), response.endpoint)
           if (line['end'] === true) {
             const declaredRowCount = readInteger(line, 'count')
             if (declaredRowCount !== rowCount)
               throw interruptedListingError(response, `${rowCount} of ${declaredRowCount} keys arrived`)
-            return
+            isComplete = true
+            continue
           }
           rowCount += 1
-          yield parse(line)
+          lastKey = line['key'] ?? line['prefix']
+          const row = parse(line)
+          isComplete = isLastRow?.(row) === true
+          yield row
         }
+        readerMs += performance.now() - receivedAt
       }
-    } catch (cause) {
+    } catch (error) {
+      // The caller has every row, so a failure after the last line costs only the connection.
+      if (isComplete) return
       signal?.throwIfAborted()
-      if (cause instanceof TrivetError || isProgrammingError(cause)) throw cause
-      this.#requester.reportBrokenStream(response.endpoint)
-      throw interruptedListingError(response, cause instanceof Error ? cause.message : String(cause), cause)
+      if (error instanceof TrivetError || isProgrammingError(error)) throw error
+      cause = error
     }
+    if (isComplete) return
     this.#requester.reportBrokenStream(response.endpoint)
-    throw interruptedListingError(response, 'its last line is missing')
+    const reasonText = cause instanceof Error ? cause.message : String(cause ?? 'its last line is missing')
+    const slowReaderText = `, probably because your loop read it too slowly; continue after the key ${JSON.stringify(lastKey)} with list() and its cursor, which allow any pace`
+    throw interruptedListingError(
+      response,
+      readerMs < slowReaderMs ? reasonText : reasonText + slowReaderText,
+      cause,
+    )
   }
 
   /** Yields a listing page by page. Each page may be from a different revision. */

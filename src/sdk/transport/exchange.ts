@@ -2,6 +2,7 @@
 // runtime has.
 
 import { isBrowser } from '../support/runtime.ts'
+import type { BodyStream } from './byte-lines.ts'
 import { checkDecodedByFetch } from './content-coding.ts'
 
 /** The part of `fetch` that the client uses. */
@@ -34,9 +35,11 @@ export type ExchangeRequest = {
   readonly cancellation: Cancellation
   /** Called when the response begins. */
   readonly onHeaders: () => void
+  /** If set, a 2xx response resolves as soon as it begins, with its body in `stream`. */
+  readonly streamsResponse?: true | undefined
 }
 
-/** Sends a request and resolves with its whole response. Rejects as `fetch` does. */
+/** Sends a request and resolves with its response. Rejects as `fetch` does. */
 export type HttpExchangeFunction = (url: string, request: ExchangeRequest) => Promise<ExchangeResponse>
 
 export type ResponseHeaders = Pick<Headers, 'get'>
@@ -45,6 +48,7 @@ export type ExchangeResponse = {
   readonly status: number
   readonly headers: ResponseHeaders
   readonly body: Uint8Array<ArrayBuffer>
+  readonly stream?: BodyStream
 }
 
 /**
@@ -72,10 +76,19 @@ export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   : { 'User-Agent': userAgent, 'Accept-Encoding': 'identity' }
 
 export function createFetchExchange(fetch: Fetch): HttpExchangeFunction {
-  return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
+  return async (url, { method, headers, body, cancellation: { signal }, onHeaders, streamsResponse }) => {
     const bodyOption = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...bodyOption })
     onHeaders()
+    if (streamsResponse && response.ok && response.body !== null) {
+      checkDecodedByFetch(response.headers)
+      return {
+        status: response.status,
+        headers: response.headers,
+        body: new Uint8Array(0),
+        stream: response.body,
+      }
+    }
     const bytes = new Uint8Array(await response.arrayBuffer())
     if (bytes.length > 0) checkDecodedByFetch(response.headers)
     return { status: response.status, headers: response.headers, body: bytes }

@@ -4,7 +4,8 @@
 // If the application has wrapped or replaced `fetch`, the SDK calls the application's function instead, so
 // that it sees every request.
 
-import { decodedResponse } from './content-coding.ts'
+import type { BodyStream } from './byte-lines.ts'
+import { decodedResponse, decodedStream } from './content-coding.ts'
 import {
   concatChunks,
   createFetchExchange,
@@ -29,10 +30,14 @@ export const defaultExchange: HttpExchangeFunction = (url, request) => {
  */
 const globalDispatcherSymbol = Symbol.for('undici.globalDispatcher.1')
 
+/** A stream reads this far ahead of its reader. So a short stream frees its connection even if nobody reads on. */
+const readAheadBytes = 64 * 1024
+
 type DispatchHandler = {
   onConnect(abort: (reason?: unknown) => void): void
   /** `headers` alternates names and values. Returns true to keep reading. */
-  onHeaders(status: number, headers: readonly Uint8Array[]): boolean
+  onHeaders(status: number, headers: readonly Uint8Array[], resume: () => void): boolean
+  /** Returns false to pause until `resume` is called. */
   onData(chunk: Uint8Array): boolean
   onComplete(): void
   onError(error: unknown): void
@@ -87,11 +92,11 @@ function findDispatcher(): UndiciDispatcher | undefined {
 function exchangeByDispatcher(
   dispatcher: UndiciDispatcher,
   url: string,
-  { method, headers, body, cancellation, onHeaders }: ExchangeRequest,
+  { method, headers, body, cancellation, onHeaders, streamsResponse }: ExchangeRequest,
 ): Promise<ExchangeResponse> {
   const pathOffset = url.indexOf('/', url.indexOf('://') + 3)
   return new Promise((resolve, reject) => {
-    const response = new DispatchedResponse({ cancellation, onHeaders, resolve, reject })
+    const response = new DispatchedResponse({ cancellation, onHeaders, streamsResponse, resolve, reject })
     // `reset: false` keeps the connection open after a HEAD request. By default undici would close it.
     const closesConnection = method === 'HEAD' ? false : undefined
     dispatcher.dispatch(
@@ -108,7 +113,7 @@ function exchangeByDispatcher(
   })
 }
 
-type ResponseDependencies = Pick<ExchangeRequest, 'cancellation' | 'onHeaders'> & {
+type ResponseDependencies = Pick<ExchangeRequest, 'cancellation' | 'onHeaders' | 'streamsResponse'> & {
   readonly resolve: (response: ExchangeResponse | Promise<ExchangeResponse>) => void
   readonly reject: (error: unknown) => void
 }
@@ -119,6 +124,10 @@ class DispatchedResponse implements DispatchHandler {
   #status = 0
   #headers: readonly Uint8Array[] = []
   readonly #chunks: Uint8Array[] = []
+  #isStreamed = false
+  /** Undefined unless the body is a stream that is still open. */
+  #stream: ReadableStreamDefaultController<Uint8Array> | undefined
+  #isPaused = false
 
   constructor(deps: ResponseDependencies) {
     this.#deps = deps
@@ -130,38 +139,72 @@ class DispatchedResponse implements DispatchHandler {
     if (this.#deps.cancellation.aborted) this.#onAbort()
   }
 
-  onHeaders(status: number, headers: readonly Uint8Array[]): boolean {
+  onHeaders(status: number, headers: readonly Uint8Array[], resume: () => void): boolean {
     // An interim response, such as 103, comes before the real one.
     if (status < 200) return true
     this.#status = status
     this.#headers = headers
     this.#deps.onHeaders()
+    if (this.#deps.streamsResponse && status < 300) this.#deps.resolve(this.#beginStream(resume))
     return true
   }
 
   onData(chunk: Uint8Array): boolean {
-    this.#chunks.push(chunk)
-    return true
+    if (!this.#isStreamed) this.#chunks.push(chunk)
+    this.#stream?.enqueue(chunk)
+    this.#isPaused = (this.#stream?.desiredSize ?? 1) <= 0
+    return !this.#isPaused
   }
 
   onComplete(): void {
     this.#abort = undefined
+    this.#stream?.close()
+    this.#stream = undefined
+    if (this.#isStreamed) return
     const headers = new RawHeaders(this.#headers)
     this.#deps.resolve(decodedResponse({ status: this.#status, headers, body: concatChunks(this.#chunks) }))
   }
 
   onError(error: unknown): void {
-    const { cancellation, reject } = this.#deps
+    const { cancellation } = this.#deps
     this.#abort = undefined
-    reject(
-      cancellation.aborted ? cancellation.signal.reason : new TypeError('fetch failed', { cause: error }),
-    )
+    const message = this.#isStreamed ? 'terminated' : 'fetch failed'
+    this.#fail(cancellation.aborted ? cancellation.signal.reason : new TypeError(message, { cause: error }))
+  }
+
+  async #beginStream(resume: () => void): Promise<ExchangeResponse> {
+    this.#isStreamed = true
+    const stream = new ReadableStream<Uint8Array>(
+      {
+        start: (controller) => {
+          this.#stream = controller
+        },
+        pull: () => {
+          if (!this.#isPaused) return
+          this.#isPaused = false
+          resume()
+        },
+        cancel: () => {
+          this.#stream = undefined
+          this.#abort?.()
+        },
+      },
+      { highWaterMark: readAheadBytes, size: (chunk) => chunk.length },
+    ) as BodyStream
+    const headers = new RawHeaders(this.#headers)
+    return { status: this.#status, headers, body: new Uint8Array(0), stream: decodedStream(stream, headers) }
   }
 
   #onAbort(): void {
     const { reason } = this.#deps.cancellation.signal
-    this.#deps.reject(reason)
+    this.#fail(reason)
     this.#abort?.(reason)
+  }
+
+  #fail(error: unknown): void {
+    this.#deps.reject(error)
+    this.#stream?.error(error)
+    this.#stream = undefined
   }
 }
 

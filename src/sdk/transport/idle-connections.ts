@@ -12,6 +12,7 @@ import { userAgent } from './exchange.ts'
 // Node's types.
 type Socket = {
   readonly alpnProtocol?: unknown
+  readonly destroyed: boolean
   once(event: 'close', listener: () => void): unknown
   destroy(): unknown
 }
@@ -26,14 +27,18 @@ type DiagnosticsMessages = {
   'undici:request:trailers': { readonly request: object }
   'undici:request:error': { readonly request: SentRequest }
 }
-type NodeProcess = {
-  readonly versions?: { readonly undici?: string }
-  readonly getBuiltinModule?: (name: 'node:diagnostics_channel') => {
+type NodeModules = {
+  'node:diagnostics_channel': {
     subscribe<Name extends keyof DiagnosticsMessages>(
       name: Name,
       listener: (message: DiagnosticsMessages[Name]) => void,
     ): void
   }
+  'node:timers/promises': { readonly setImmediate: () => Promise<void> }
+}
+type NodeProcess = {
+  readonly versions?: { readonly undici?: string }
+  readonly getBuiltinModule?: <Name extends keyof NodeModules>(name: Name) => NodeModules[Name]
 }
 
 type Connection = {
@@ -51,7 +56,11 @@ const originsWithDroppedConnections = new Set<string>()
 const failedOrigins = new Set<string>()
 const connectionBySocket = new Map<Socket, Connection>()
 const connectionOfRequest = new Map<object, Connection>()
+/** The origins where a connection of the SDK has closed since the last request, and the wait of the next requests. */
+const waitsAfterClose = new Map<string, Promise<void> | undefined>()
 let isTracking = false
+/** Taken early, because a test of the application may later replace the timers. */
+const nextTurn = nodeModule('node:timers/promises')?.setImmediate
 
 /**
  * Starts tracking the connections of Node's `fetch`. Must be called before the first request. Does nothing
@@ -60,10 +69,8 @@ let isTracking = false
 export function trackConnections(): void {
   if (isTracking) return
   isTracking = true
-  const { process } = globalThis as { readonly process?: NodeProcess }
-  const diagnosticsChannel =
-    process?.versions?.undici && process.getBuiltinModule?.('node:diagnostics_channel')
-  if (!diagnosticsChannel) return
+  const diagnosticsChannel = nodeModule('node:diagnostics_channel')
+  if (diagnosticsChannel === undefined) return
   diagnosticsChannel.subscribe('undici:client:connected', ({ socket, connectParams: { protocol, host } }) => {
     const connection = trackConnection(socket, `${protocol}//${host}`)
     // When a request is aborted, Node's `fetch` opens a replacement connection that carries no request. It
@@ -93,7 +100,7 @@ export function trackConnections(): void {
 
 /** Closes the SDK's idle connections to an endpoint. Requests in flight continue. */
 export function dropIdleConnections(endpoint: string): void {
-  const origin = endpoint.split('/', 3).join('/')
+  const origin = originOf(endpoint)
   originsWithDroppedConnections.add(origin)
   for (const [socket, connection] of connectionBySocket) {
     if (connection.requests.size > 0 || connection.origin !== origin) continue
@@ -101,6 +108,39 @@ export function dropIdleConnections(endpoint: string): void {
     connectionBySocket.delete(socket)
     socket.destroy()
   }
+}
+
+/**
+ * Returns a short wait for the first requests after a connection has closed. Never rejects.
+ *
+ * In undici 7, the last disconnect of an origin's old pool closes its new pool, which still serves its one request
+ * (nodejs/undici#5022). If the next request begins before that pool's disconnect, this repeats for every request.
+ */
+export function closingConnectionsOf(endpoint: string): Promise<void> | undefined {
+  if (waitsAfterClose.size === 0) return undefined
+  const origin = originOf(endpoint)
+  if (!waitsAfterClose.has(origin)) return undefined
+  const wait = waitsAfterClose.get(origin) ?? waitForDisconnects(origin)
+  waitsAfterClose.set(origin, wait)
+  return wait
+}
+
+async function waitForDisconnects(origin: string): Promise<void> {
+  // A closed pool destroys its socket in the turn of the event loop that follows its last response.
+  for (let turn = 0; turn < 2; turn++) await nextTurn?.()
+  for (const [socket, connection] of connectionBySocket)
+    if (socket.destroyed && connection.origin === origin)
+      await new Promise<void>((resolve) => socket.once('close', resolve))
+  waitsAfterClose.delete(origin)
+}
+
+function nodeModule<Name extends keyof NodeModules>(name: Name): NodeModules[Name] | undefined {
+  const { process } = globalThis as { readonly process?: NodeProcess }
+  return process?.versions?.undici ? process.getBuiltinModule?.(name) : undefined
+}
+
+function originOf(endpoint: string): string {
+  return endpoint.split('/', 3).join('/')
 }
 
 function isSdkRequest({ headers }: SentRequest): boolean {
@@ -121,6 +161,7 @@ function trackConnection(socket: Socket, origin: string): Connection {
   connectionBySocket.set(socket, connection)
   socket.once('close', () => {
     connectionBySocket.delete(socket)
+    if (connection.usedBy === 'sdk' && !waitsAfterClose.has(origin)) waitsAfterClose.set(origin, undefined)
     for (const request of connection.requests) endRequest(request)
   })
   return connection

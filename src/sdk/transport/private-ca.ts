@@ -4,7 +4,13 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { decodedResponse, decodedStream } from './content-coding.ts'
-import { concatChunks, type ExchangeRequest, type Fetch, type HttpExchangeFunction } from './exchange.ts'
+import {
+  concatChunks,
+  createFetchExchange,
+  type ExchangeRequest,
+  type Fetch,
+  type HttpExchangeFunction,
+} from './exchange.ts'
 import { defaultExchange } from './global-exchange.ts'
 import { dropIdleConnections } from './idle-connections.ts'
 import type { Transport } from './sender.ts'
@@ -44,7 +50,7 @@ const statusesWithoutBody: ReadonlySet<number> = new Set([204, 205, 304])
  * Returns a transport that trusts only the CAs in this PEM text. Throws `invalid-request` if the platform
  * does not permit that, or if the text is not a certificate.
  */
-export function transportWithCa(ca: string): Required<Transport> {
+export function transportWithCa(ca: string): Required<Transport> & { readonly fetch: Fetch } {
   // Node's modules are loaded at run time, because bundlers for browsers fail on an import of them.
   const { process } = globalThis as { readonly process?: NodeProcess }
   const loadModule = process?.getBuiltinModule
@@ -99,7 +105,9 @@ export function transportWithCa(ca: string): Required<Transport> {
     response.resume()
     return new Response(null, init)
   }
+  const openStream = createFetchExchange(fetchWithCa)
   const exchangeWithCa: HttpExchangeFunction = async (url, request) => {
+    if (request.streamsResponse) return openStream(url, request)
     const response = await sendHttpsRequest(url, { ...request, signal: request.cancellation.signal })
     request.onHeaders()
     const chunks: Uint8Array[] = []

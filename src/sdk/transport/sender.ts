@@ -4,18 +4,9 @@
 import { headers as fieldNames, timeouts } from '../../protocol/rest.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
 import { anySignal, isBrowser } from '../support/runtime.ts'
-import { checkDecodedByFetch } from './content-coding.ts'
 import { buildUrl, type Endpoints } from './endpoints.ts'
-import {
-  cancellationOf,
-  clientHeaders,
-  createFetchExchange,
-  type ExchangeRequest,
-  type Fetch,
-  fetchDefaults,
-  type HttpExchangeFunction,
-} from './exchange.ts'
-import { dropIdleConnections, trackConnections } from './idle-connections.ts'
+import { cancellationOf, clientHeaders, type HttpExchangeFunction } from './exchange.ts'
+import { closingConnectionsOf, dropIdleConnections, trackConnections } from './idle-connections.ts'
 import type { ReadSession } from './read-session.ts'
 import type { HttpResponse } from './retry-rules.ts'
 import type { RoundTripEstimator } from './round-trips.ts'
@@ -26,9 +17,7 @@ const probeTimeoutMs = 2000
 
 /** How a client reaches its endpoints. */
 export type Transport = {
-  readonly fetch: Fetch
-  /** Sends the requests whose responses are not streamed. Default: `fetch` sends them too. */
-  readonly exchange?: HttpExchangeFunction
+  readonly exchange: HttpExchangeFunction
   /** Closes the idle connections to an endpoint. Default: closes them in the pool of Node's `fetch`. */
   readonly dropIdleConnectionsTo?: (endpoint: string) => void
 }
@@ -37,7 +26,6 @@ export class Sender {
   readonly #endpoints: Endpoints
   readonly #readSession: ReadSession
   readonly #roundTrips: RoundTripEstimator
-  readonly #fetch: Fetch
   readonly #exchange: HttpExchangeFunction
   readonly dropIdleConnectionsTo: (endpoint: string) => void
   /**
@@ -49,7 +37,7 @@ export class Sender {
   readonly #closeAborter = new AbortController()
 
   constructor(
-    { fetch, exchange, dropIdleConnectionsTo }: Transport,
+    { exchange, dropIdleConnectionsTo }: Transport,
     endpoints: Endpoints,
     readSession: ReadSession,
     roundTrips: RoundTripEstimator,
@@ -57,8 +45,7 @@ export class Sender {
     this.#endpoints = endpoints
     this.#readSession = readSession
     this.#roundTrips = roundTrips
-    this.#fetch = fetch
-    this.#exchange = exchange ?? createFetchExchange(fetch)
+    this.#exchange = exchange
     this.dropIdleConnectionsTo = dropIdleConnectionsTo ?? dropIdleConnections
     trackConnections()
   }
@@ -74,6 +61,8 @@ export class Sender {
 
   /** Sends one HTTP request, and resolves with the response. */
   async send(endpoint: string, request: HttpRequest, options: SendOptions): Promise<HttpResponse> {
+    const closingConnections = closingConnectionsOf(endpoint)
+    if (closingConnections !== undefined) await closingConnections
     const { span, onHeaders } = options
     const { secret } = options.credential
     const headers: Record<string, string> = Object.assign({}, clientHeaders, request.headers)
@@ -90,12 +79,9 @@ export class Sender {
     options.onSent()
     const preparedRequest = this.#readSession.prepareRequest(request.path)
     const url = buildUrl(endpoint, preparedRequest.path)
-    const { method, body } = request
-    const exchangeRequest = { method, headers, body, cancellation: options, onHeaders }
+    const { method, body, streamsResponse } = request
     const runExchange = () =>
-      request.streamsResponse === true
-        ? this.#openStream(url, exchangeRequest, options.credential)
-        : this.#exchange(url, exchangeRequest)
+      this.#exchange(url, { method, headers, body, cancellation: options, onHeaders, streamsResponse })
     const response = await (span === undefined ? runExchange() : span.runWithoutChildSpans(runExchange))
     this.#roundTrips.record(endpoint, { sentAt, allowedNodeWaitMs })
     this.#dropIdleIfClosed(endpoint)
@@ -104,36 +90,12 @@ export class Sender {
     const leaderId = response.headers.get(fieldNames.leader)
     this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leaderId)
     if (leaderId !== null) this.#findLeader(leaderId)
-    return { isNodeDraining: response.headers.get(fieldNames.draining) === 'true', endpoint, ...response }
-  }
-
-  /** Resolves as soon as a stream begins. An error response has no stream, and is read completely. */
-  async #openStream(
-    url: string,
-    request: ExchangeRequest,
-    secretIdentity: object,
-  ): Promise<Omit<HttpResponse, 'endpoint'>> {
-    const {
-      method,
-      headers,
-      body,
-      cancellation: { signal },
-      onHeaders,
-    } = request
-    const bodyOption = body === undefined ? {} : { body }
-    const response = await this.#fetch(url, { ...fetchDefaults, method, headers, signal, ...bodyOption })
-    onHeaders()
-    checkDecodedByFetch(response.headers)
-    const { ok, status, body: stream } = response
-    if (ok && stream !== null)
-      return {
-        status,
-        headers: response.headers,
-        body: new Uint8Array(0),
-        stream,
-        secretIdentity,
-      }
-    return { status, headers: response.headers, body: new Uint8Array(await response.arrayBuffer()) }
+    return {
+      isNodeDraining: response.headers.get(fieldNames.draining) === 'true',
+      endpoint,
+      ...response,
+      ...(response.stream && { secretIdentity: options.credential }),
+    }
   }
 
   #dropIdleIfClosed(endpoint: string): void {

@@ -79,6 +79,31 @@ describe.concurrent.each(Object.entries(transportOptions))(
       expect(balancer.forwarded).toHaveLength(2)
     })
 
+    it('reuses its connections for listings, and after a connection has closed', async ({ expect }) => {
+      using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+      await using client = clientAt(balancer, transport)
+      const store = client.store('default')
+      const key = `${name}/reused`
+      await store.set(key, 'v')
+      const connectionsOf = async (call: () => Promise<unknown>) => {
+        balancer.forwarded.length = 0
+        for (let times = 0; times < 15; times++) await call()
+        return new Set(balancer.forwarded.map(({ socket }) => socket)).size
+      }
+      // The body ends only after its last line has arrived.
+      balancer.coding = {
+        name: 'identity',
+        encoder: () => new PassThrough({ flush: (end) => void setTimeout(end, 5) }),
+      }
+      expect(await connectionsOf(() => Array.fromAsync(store.entries(key)))).toBeLessThan(3)
+      expect(await connectionsOf(() => store.count(key))).toBeLessThan(3)
+      balancer.coding = undefined
+      for (const socket of balancer.open) socket.destroy()
+      expect(await connectionsOf(() => store.get(key))).toBeLessThan(5)
+      for (let times = 0; times < 3; times++) await firstChange(store.watch({ key, snapshot: true }))
+      expect(await connectionsOf(() => store.get(key))).toBeLessThan(5)
+    })
+
     it('sends its User-Agent and forbids compression in every request', async ({ expect }) => {
       using balancer = await LoadBalancer.inFrontOf(api.url, transport)
       await using client = clientAt(balancer, transport)

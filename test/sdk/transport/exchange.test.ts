@@ -1,7 +1,7 @@
 // An HTTP exchange must behave the same through `fetch` and through the dispatcher below Node's `fetch`.
 
 import { execFile } from 'node:child_process'
-import { createServer, type RequestListener, type Server } from 'node:http'
+import { createServer, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { promisify } from 'node:util'
 import { afterEach, describe, expect, it, vi } from 'vitest'
@@ -99,6 +99,25 @@ describe.each(Object.entries(exchanges))('an HTTP request that is sent %s', (_, 
         exchange(`${url}${path}`, request({ cancellation: cancellationOf(caller.signal), onHeaders })),
       ).rejects.toThrow('enough')
     }
+  })
+
+  it('streams a body only as fast as it is read, and closes the connection when the reader cancels', async () => {
+    const served = Promise.withResolvers<ServerResponse>()
+    const url = await serve(({ url }, response) =>
+      served.resolve(response.end(Buffer.alloc(url === '/long' ? 32 * 2 ** 20 : 0))),
+    )
+    const { stream } = await exchange(`${url}/long`, request({ streamsResponse: true }))
+    const response = await served.promise
+    const closed = new Promise((resolve) => response.req.socket.once('close', resolve))
+    for (let times = 0; times < 30; times++) await exchange(`${url}/`, request())
+    expect(response.writableFinished).toBe(false)
+    let bytes = 0
+    for await (const chunk of stream ?? []) {
+      bytes += chunk.length
+      if (bytes > 2 ** 20) break
+    }
+    expect(bytes).toBeGreaterThan(2 ** 20)
+    await closed
   })
 
   it('rejects with the cause when the connection is refused or breaks', async () => {

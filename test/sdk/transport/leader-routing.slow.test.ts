@@ -5,6 +5,7 @@ import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { RemoteClient } from '../../../src/sdk/client.ts'
 import type { Store } from '../../../src/sdk/store.ts'
+import { createFetchExchange } from '../../../src/sdk/transport/exchange.ts'
 import { Requester } from '../../../src/sdk/transport/requester.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
@@ -46,7 +47,7 @@ async function client(threeNodes: ThreeNodes) {
     endpoints,
     token: 'secret',
     callTimeoutMs: 30_000,
-    fetch: threeNodes.fetch,
+    exchange: createFetchExchange(threeNodes.fetch),
     random: () => 0,
     discover: false,
     usesIdempotencyKeysInsteadOfSession: true,

@@ -1,0 +1,53 @@
+// Reads of a range, in virtual time: a string as the prefix, and a loop that is too slow for its stream.
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { z } from 'zod'
+import { connect } from '../../src/sdk/index.ts'
+import { simulate } from '../../src/testing/index.ts'
+import { inVirtualTime } from '../support/virtual-time.ts'
+
+it('every read of a range takes a string as its prefix, and refuses a number or a list', () =>
+  simulate({ nodes: 1 }, async (cluster) => {
+    const client = cluster.client()
+    await client.createStore({ name: 'shop', history: '1h' })
+    const plain = client.store('shop')
+    const stores = [plain, plain.typed(z.number())]
+    const watches = stores.map(async (store) => {
+      for await (const event of store.watch('cart/')) if (event.type === 'set') return [event]
+      return []
+    })
+    await plain.setJson('account', 1)
+    await plain.setJson('cart/7', 2)
+    const all = (items: AsyncIterable<object>) => Array.fromAsync(items)
+    const listings = [...watches, all(plain.children('cart/')), all(plain.changedKeys('cart/'))]
+    for (const store of stores) {
+      listings.push(all(store.entries('cart/')), all(store.history('cart/')))
+      expect(await Array.fromAsync(store.getKeys('cart/'))).toEqual(['cart/7'])
+      expect(await store.list('cart/')).toMatchObject({ entries: [{ key: 'cart/7' }] })
+      expect(await store.count('cart/')).toMatchObject({ count: 1 })
+      expect([...(await store.mirror('cart/')).keys()]).toEqual(['7'])
+      for (const range of [7, ['cart']])
+        await expect(store.list(range as never)).rejects.toMatchObject({ field: 'prefix' })
+    }
+    for (const listing of listings) expect(await listing).toMatchObject([{ key: 'cart/7' }])
+  }))
+
+it.each([
+  [1, /its last line is missing$/],
+  [100, /your loop read it too slowly; continue after the key "999" with list\(\) and its cursor/],
+])(
+  'a listing that is cut off blames the loop only if that was slow: %i ms for each key',
+  inVirtualTime(async (workMs: number, message: RegExp) => {
+    const head = { revision: 1, size: 0, contentType: 'text/plain' }
+    const lines = Array.from({ length: 1000 }, (_, key) => `${JSON.stringify({ key: `${key}`, ...head })}\n`)
+    const client = connect({
+      endpoints: ['http://node.invalid'],
+      fetch: async () => new Response(lines.join('')),
+    })
+    const loop = async () => {
+      for await (const _ of client.store('default').getKeys()) await delay(workMs)
+    }
+    await expect(loop()).rejects.toThrow(message)
+  }),
+)
