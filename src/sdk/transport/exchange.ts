@@ -58,7 +58,7 @@ export type ExchangeResponse = {
  * In a browser, `no-store` would also turn off the cache of CORS preflights. It is not needed there: a node
  * forbids storing every response but that to the GET of a key, and browsers read keys in batches instead.
  */
-export const fetchDefaults = {
+const fetchDefaults = {
   redirect: 'manual',
   credentials: 'omit',
   cache: isBrowser ? 'default' : 'no-store',

@@ -60,7 +60,7 @@ const connectionOfRequest = new Map<object, Connection>()
 const waitsAfterClose = new Map<string, Promise<void> | undefined>()
 let isTracking = false
 /** Taken early, because a test of the application may later replace the timers. */
-const nextTurn = nodeModule('node:timers/promises')?.setImmediate
+const nextRealTurn = nodeModule('node:timers/promises')?.setImmediate
 
 /**
  * Starts tracking the connections of Node's `fetch`. Must be called before the first request. Does nothing
@@ -127,11 +127,20 @@ export function closingConnectionsOf(endpoint: string): Promise<void> | undefine
 
 async function waitForDisconnects(origin: string): Promise<void> {
   // A closed pool destroys its socket in the turn of the event loop that follows its last response.
-  for (let turn = 0; turn < 2; turn++) await nextTurn?.()
+  for (let turn = 0; turn < 2; turn++) await nextTurn()
   for (const [socket, connection] of connectionBySocket)
     if (socket.destroyed && connection.origin === origin)
       await new Promise<void>((resolve) => socket.once('close', resolve))
   waitsAfterClose.delete(origin)
+}
+
+/** Takes the first of two timers: fake timers may never fire, and in a simulation the real ones do not. */
+function nextTurn(): Promise<void> {
+  const { setImmediate } = globalThis as { readonly setImmediate?: (callback: () => void) => unknown }
+  return new Promise((resolve) => {
+    setImmediate?.(resolve)
+    void nextRealTurn?.().then(resolve)
+  })
 }
 
 function nodeModule<Name extends keyof NodeModules>(name: Name): NodeModules[Name] | undefined {
