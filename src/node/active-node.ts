@@ -5,7 +5,7 @@ import { assert } from '../raft/assert.ts'
 import { identifiedByLogId } from '../raft/log-identity.ts'
 import type { RaftStatus } from '../raft/types.ts'
 import { configDifferences } from './config/settings.ts'
-import { DiskMonitor } from './health/disk-monitor.ts'
+import { SpeedMonitor } from './health/speed-monitor.ts'
 import { ExpiryProposer } from './maintenance/expiry-proposer.ts'
 import { HistoryBudget } from './maintenance/history-budget.ts'
 import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
@@ -58,7 +58,7 @@ const broadcastTimeoutMs = 30_000
 export class ActiveNode {
   readonly replica: Replica
   readonly supervisor: StateSupervisor
-  readonly diskMonitor: DiskMonitor
+  readonly speedMonitor: SpeedMonitor
   readonly expiryBeforeReads: ExpiryBeforeReads
   readonly #options: ActiveNodeOptions
   /** The last index of the Raft log when this process started. */
@@ -90,7 +90,7 @@ export class ActiveNode {
         router.sendStatus()
       },
     })
-    this.diskMonitor = new DiskMonitor(parts)
+    this.speedMonitor = new SpeedMonitor(parts)
     this.expiryBeforeReads = new ExpiryBeforeReads(parts)
     this.#expiryProposer = new ExpiryProposer(parts)
     this.#leaderTasks = [
@@ -116,7 +116,7 @@ export class ActiveNode {
     replica.start()
     this.#addPeriodicTask(statusIntervalMs, () => {
       load.startNextInterval()
-      this.diskMonitor.tick()
+      this.speedMonitor.tick()
       router.sendStatusIfDue()
     })
     this.#addPeriodicTask(maintenanceIntervalMs, () => supervisor.tick())
@@ -203,11 +203,15 @@ export class ActiveNode {
       needsEveryTick: () => members.needsEveryTick,
       upgradeRefusal: () => upgradeRefusal(this.#options.router.upgrade(this.replica)),
       peerDisks: {
-        isSlow: (peer) => this.diskMonitor.isSlow(peer),
-        isFaster: (peer) => this.diskMonitor.isFaster(peer),
+        isSlow: (peer) => this.speedMonitor.isSlow(peer),
+        isFaster: (peer) => this.speedMonitor.isFaster(peer),
       },
       heartbeatMs: settings.heartbeatMs,
-      send: (to, message) => transport.send(to, message),
+      send: (to, message) => {
+        const isQueued = transport.send(to, message)
+        if (isQueued) this.speedMonitor.linkMeter.onSent(to, message)
+        return isQueued
+      },
       broadcastRequest: (request) => this.#broadcastRequest(request),
       clusterTime: (min) => clusterView.nextEntryTime(members.currentMembers, min),
       onStatus: (status) => {

@@ -10,7 +10,7 @@ import { version } from '../runtime/version.ts'
 import { supports } from '../store/model/features.ts'
 import { isName } from '../store/model/names.ts'
 import { ClockMonitor } from './health/clock-monitor.ts'
-import type { DiskMonitor } from './health/disk-monitor.ts'
+import type { SpeedMonitor } from './health/speed-monitor.ts'
 import type { BootstrapRequest, BootstrapState } from './members/bootstrap-protocol.ts'
 import { describeUpgrade, upgradeStatus } from './members/upgrade.ts'
 import { maxDataPathLength } from './model/peer-messages.ts'
@@ -25,7 +25,7 @@ import type { Hello, PeerMessage, PeerRequest, PeerResponse, StatusMessage } fro
 type ActiveNodeParts = {
   readonly replica: Replica
   readonly supervisor: StateSupervisor
-  readonly diskMonitor: DiskMonitor
+  readonly speedMonitor: SpeedMonitor
 }
 
 type MessageRouterDependencies = NodeParts & {
@@ -78,7 +78,10 @@ export class MessageRouter {
     transport.setPeers(members.peers())
     await transport.start({
       message: (from, message, hello) => this.#handleMessage(from, message, hello),
-      partialMessage: (from) => getActiveNode()?.replica.recordContact(from),
+      partialMessage: (from) => {
+        getActiveNode()?.replica.recordContact(from)
+        getActiveNode()?.speedMonitor.linkMeter.onPartialMessage(from)
+      },
       connected: (peer) => this.#onConnected(peer),
       disconnected: (peer, why) => {
         const closedBy = why.byUs ? 'this node' : 'the peer or the network'
@@ -87,6 +90,7 @@ export class MessageRouter {
           `peer disconnected: ${closedBy} closed the connection`,
         )
         getActiveNode()?.replica.disconnected(peer, why)
+        getActiveNode()?.speedMonitor.linkMeter.onDisconnected(peer)
       },
       request: (from, request) => this.#handleRequest(from, request),
       refused: (peer, reason) => {
@@ -118,7 +122,7 @@ export class MessageRouter {
       this.#deps
     const activeNode = getActiveNode()
     if (activeNode === undefined) return undefined
-    const { replica, supervisor, diskMonitor } = activeNode
+    const { replica, supervisor, speedMonitor } = activeNode
     const { role, term, commitIndex, identity, isStateLost, outdatedLeader } = replica.status
     // A node that has lost its log reports `rebuilding` until its marker file `rebuilding` is deleted, even
     // if Raft has accepted the new log already. The report keeps the leader from promoting the node to a
@@ -153,7 +157,7 @@ export class MessageRouter {
       freeBytes: spaceMonitor.freeBytes,
       alarms: [
         ...livenessFailures(),
-        ...diskMonitor.alarms,
+        ...speedMonitor.alarms,
         ...spaceMonitor.alarms,
         ...supervisor.alarms,
         ...this.#clockMonitor.alarms,
@@ -170,7 +174,8 @@ export class MessageRouter {
       ...(dataDirectory.length <= maxDataPathLength && { data: dataDirectory }),
       ...(this.#deps.watchHub.size > 0 && { hasWatchers: true }),
       load: load.loads,
-      disk: diskMonitor.report,
+      disk: speedMonitor.diskReport,
+      links: speedMonitor.linkReport,
       // Send the leader only if its name is known, because the schema of this field accepts a name but no
       // peer id. The name may be unknown while a leader removes itself from the cluster.
       ...(leader !== undefined && isName(leader) ? { leader } : {}),
@@ -267,13 +272,15 @@ export class MessageRouter {
     const { members, clusterView, getActiveNode, logger } = this.#deps
     const activeNode = getActiveNode()
     if (activeNode === undefined) return
-    const { replica, supervisor, diskMonitor } = activeNode
+    const { replica, supervisor, speedMonitor } = activeNode
     members.onMessage(from, message, hello)
     switch (message.type) {
       case 'raft':
+        speedMonitor.linkMeter.onReceived(from, message)
         replica.step(message.message, hello)
         return
       case 'forward':
+        speedMonitor.linkMeter.onReceived(from, message)
         if (message.batch.peer === from) replica.onForwardedCommands(from, message, hello)
         else logger.warn({ peer: members.name(from) }, 'dropped commands sent in the name of another node')
         return
@@ -291,8 +298,15 @@ export class MessageRouter {
         clusterView.onStatus(from, message, replica.status)
         members.onStatus(from, message, hello.incarnation)
         supervisor.onStatus(from, message)
-        diskMonitor.onStatus(from, message)
+        speedMonitor.onStatus(from, message)
         this.#deps.diagnosis.onStatus(from, message)
+        if (message.leader === this.#deps.own.id) replica.onFollowed(message.term)
+        return
+      case 'linkProbe':
+        this.#deps.transport.send(from, { type: 'linkAnswer', id: message.id, isTrial: 'filler' in message })
+        return
+      case 'linkAnswer':
+        speedMonitor[message.isTrial ? 'linkTrial' : 'linkMeter'].onAnswer(from, message.id)
         return
       case 'members':
         members.onAnnouncement(from, message)

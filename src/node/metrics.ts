@@ -52,7 +52,7 @@ export function gatherMetrics(
 ): NodeMetrics {
   const { transport, storage, clusterView, spaceMonitor, watchHub, name } = parts
   const members = parts.members.currentMembers
-  const { replica, supervisor, diskMonitor } = activeNode ?? {}
+  const { replica, supervisor, speedMonitor } = activeNode ?? {}
   const { outboxes, ...counters } = transport.counters()
   const repairs = storage.recentRepairs
   return {
@@ -83,7 +83,7 @@ export function gatherMetrics(
       ...outboxes.map((outbox) => outboxLevel(outbox, name)),
     ],
     freeBytes: spaceMonitor.freeBytes,
-    isDiskSlow: diskMonitor?.report.isSick ?? false,
+    isDiskSlow: speedMonitor?.diskReport.isSick ?? false,
     clocks: clusterView.clockOffsets(members),
   }
 }

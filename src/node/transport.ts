@@ -8,6 +8,8 @@ import type { CommandBatch } from '../store/model/commands.ts'
 import type { EncodedChange } from './model/membership.ts'
 import type {
   forwardRefusedShape,
+  linkAnswerShape,
+  linkProbeShape,
   membersShape,
   requestShape,
   responseShape,
@@ -30,6 +32,8 @@ export type PeerMessage =
   | StatusMessage
   | TaggedMessage<'members', typeof membersShape>
   | TaggedMessage<'transferLeadership', typeof transferShape>
+  | TaggedMessage<'linkProbe', typeof linkProbeShape>
+  | TaggedMessage<'linkAnswer', typeof linkAnswerShape>
 
 /** A message whose fields come from a schema. On the wire, one byte before the fields encodes the `type`. */
 type TaggedMessage<Tag, Shape extends Schema> = { readonly type: Tag } & Static<Shape>
@@ -37,6 +41,8 @@ type TaggedMessage<Tag, Shape extends Schema> = { readonly type: Tag } & Static<
 export type StatusMessage = TaggedMessage<'status', typeof statusShape>
 
 export type DiskReport = NonNullable<StatusMessage['disk']>
+
+export type LinkReport = NonNullable<StatusMessage['links']>
 
 export type PeerRequest = Replaced<
   Static<typeof requestShape>,

@@ -46,6 +46,7 @@ export type ProblemCode =
   | 'states-differ'
   | 'disk-full'
   | 'disk-slow'
+  | 'links-slow'
   | 'clock-wrong'
   /** A member is verifying or replacing its state. */
   | 'repairing'

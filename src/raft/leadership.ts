@@ -99,6 +99,11 @@ export class Leadership {
     return this.#transfer !== undefined
   }
 
+  /** Whether a transfer is running that does not wait for the successor's log. */
+  get isTransferForced(): boolean {
+    return this.#transfer?.isForced === true
+  }
+
   /** The replication progress of each follower, for metrics and for the caller of the core. */
   get progress(): ReadonlyMap<MemberId, Progress> {
     return this.#progressByMember
@@ -190,9 +195,9 @@ export class Leadership {
 
   /**
    * Advances time by `tickCount` ticks. Sends heartbeats when they are due, and abandons a leadership
-   * transfer that takes too long. Returns false if it has just abandoned a transfer.
+   * transfer that takes too long. Returns the successor of a transfer that it has just abandoned.
    */
-  tick(now: number, tickCount: number): boolean {
+  tick(now: number, tickCount: number): MemberId | undefined {
     this.#ticksSinceHeartbeat += tickCount
     this.#allowCommitMessages()
     if (this.#ticksSinceHeartbeat >= this.#options.heartbeatTicks) this.#beginRound()
@@ -201,9 +206,10 @@ export class Leadership {
     this.#dropRemovedMembers(now)
     this.#trackProgress(now)
     if (this.#transfer === undefined || now - this.#transfer.startedAt < this.#options.electionTicks)
-      return true
+      return undefined
+    const { successor } = this.#transfer
     this.#transfer = undefined
-    return false
+    return successor
   }
 
   /**
@@ -583,11 +589,30 @@ export class Leadership {
     const nextEntry = this.#log.slice(this.#log.commitIndex + 1, 1)?.[0]
     const messageCount = nextEntry === undefined ? 1 : Math.max(1, entryBytes(nextEntry) / appendBytes)
     if (now - this.#lastProgressTick < timeoutTicks * messageCount) return undefined
-    const reachableVoters = this.#reachableVoters(now).filter(([, { state }]) => state !== 'snapshot')
-    if (reachableVoters.length < majority(this.#voters.length)) return undefined
+    if (!this.#canOthersElect(now)) return undefined
     // Choose no successor with a slow disk. The followers' slow disks may be the reason why their logs do not
     // grow, and a transfer to one of them would only make things worse.
     return this.bestSuccessor(now, (peer) => !this.#isSlow(peer))
+  }
+
+  /**
+   * Returns the voter that should campaign after a transfer to `wanted` has timed out, or undefined if the
+   * leader should stay. The leader has appended nothing for an election timeout. If entries are still
+   * uncommitted, it can bring no majority up to date, so the fault is not with `wanted`.
+   */
+  successorAfterTimeout(wanted: MemberId, now: number): MemberId | undefined {
+    if (this.#log.commitIndex === this.#log.lastIndex || !this.#canOthersElect(now)) return undefined
+    const isHealthy = (peer: MemberId) => !this.#isSlow(peer)
+    if (this.bestSuccessor(now, (peer) => peer === wanted && isHealthy(peer)) === undefined) return undefined
+    // The successor needs the votes of the other followers, so its log must not be shorter than theirs.
+    const best = this.bestSuccessor(now, isHealthy) ?? wanted
+    return this.#matchIndexOf(best) > this.#matchIndexOf(wanted) ? best : wanted
+  }
+
+  /** Whether the other voters could form a quorum without this replica. */
+  #canOthersElect(now: number): boolean {
+    const voters = this.#reachableVoters(now).filter(([, { state }]) => state !== 'snapshot')
+    return voters.length >= majority(this.#voters.length)
   }
 
   /** Ends this leadership, and tells every waiting read to retry. */

@@ -65,6 +65,12 @@ export type RaftOptions = ElectionOptions &
 const timeoutsBeforeCampaignWithoutState = 3
 
 /**
+ * A former leader whose entries did not get through starts no pre-vote for this many election timeouts. Its
+ * log is the longest, so it would win and be as slow as before (rule 14).
+ */
+const timeoutsOfAbstention = 3
+
+/**
  * The message types that a replica ignores unless the sender still has the log that the configuration records
  * for it (rule 7). Messages of leaders and candidates are accepted from other logs too, because this
  * replica's configuration may be out of date.
@@ -99,11 +105,15 @@ export class Raft {
   #isCampaignFromTransfer = false
   /** Defined only while this replica leads. Otherwise `#election` knows the role. */
   #leadership: Leadership | undefined
+  /** The latest term in which this process has led. */
+  #lastLedTerm: number | undefined
 
   /** The number of ticks since this core was created. */
   #now = 0
   /** The last tick at which this replica knew a leader. */
   #leaderKnownAt = 0
+  /** This replica starts no pre-vote before this tick, unless it has followed another leader meanwhile. */
+  #abstainsUntil = 0
   /** The results of `readIndex` calls that `ready()` has not returned yet. */
   #readResults: { id: number; index: number | undefined }[] = []
   /** The fetch in progress that reads entries from disk for a follower. */
@@ -379,6 +389,21 @@ export class Raft {
   }
 
   /**
+   * Reports that a member takes this replica for the leader of `term`. If this replica stepped down long ago,
+   * its queued entries are still arriving over a thin link, and keep the followers from electing a leader. It
+   * then ends the term, and returns true (rule 14).
+   */
+  onFollowed(term: number): boolean {
+    const isLongWithoutLeader =
+      this.#leader === undefined && this.#now - this.#leaderKnownAt >= this.#options.electionTicks
+    if (term !== this.term || term !== this.#lastLedTerm || !isLongWithoutLeader) return false
+    this.#becomeFollower(term + 1, undefined)
+    this.#leaveElectionToOthers()
+    for (const peer of this.#otherVoters()) this.#sendAfterSave(peer, { type: 'heartbeatAnswer', round: 0 })
+    return true
+  }
+
+  /**
    * Reports that a member has restarted. Its log may have been rolled back unnoticed, so the leader probes it
    * again.
    */
@@ -483,19 +508,29 @@ export class Raft {
   }
 
   #tickLeader(leadership: Leadership, tickCount: number): void {
-    const hasNoTransferTimedOut = leadership.tick(this.#now, tickCount)
+    const abandoned = leadership.tick(this.#now, tickCount)
+    const hasNoTransferTimedOut = abandoned === undefined
+    const successor = abandoned && leadership.successorAfterTimeout(abandoned, this.#now)
     if (!leadership.hasQuorum(this.#now)) {
       this.#becomeFollower(this.term, undefined)
       // This replica has stepped down and knows no other leader, so it may vote for another candidate at
       // once. The other voters may still refuse their votes for a while, because they have received its last
       // heartbeats.
       this.#election.onQuorumLost()
+    } else if (successor !== undefined) {
+      this.#send(successor, { type: 'timeoutNow' })
+      this.#becomeFollower(this.term, undefined)
+      this.#leaveElectionToOthers()
     } else if (this.#handover.tick(leadership, { now: this.#now, hasNoTransferTimedOut }) === 'step-down') {
       this.#becomeFollower(this.term, undefined)
     }
   }
 
   // ── elections ────────────────────────────────────────────────────────────────────────────────────────────────
+
+  #leaveElectionToOthers(): void {
+    this.#abstainsUntil = this.#now + timeoutsOfAbstention * this.#options.electionTicks
+  }
 
   /** Whether this replica considers a leader alive. If so, it supports no other candidate (rule 11). */
   #hasLiveLeader(): boolean {
@@ -535,6 +570,8 @@ export class Raft {
     if (term > this.term && leader === undefined) this.#election.deferCampaign(this.#now)
     this.#termAndVote.becomeFollower(term, leader)
     const leadership = this.#leadership
+    if (leader !== undefined) this.#abstainsUntil = 0
+    else if (leadership?.isTransferForced) this.#leaveElectionToOthers()
     this.#leadership = undefined
     this.#leader = leader
     this.#election.becomeFollower(this.#now)
@@ -550,7 +587,7 @@ export class Raft {
     // replica never campaigns. If it is cut off, it would otherwise keep reporting a leader, and would stay
     // ready for clients.
     this.#leader = undefined
-    if (!this.#mayCampaign()) return
+    if (!this.#mayCampaign() || this.#now < this.#abstainsUntil) return
     const term = this.term + 1
     const result = this.#election.startPreVote(term)
     const { lastIndex, lastTerm } = this.#log
@@ -621,6 +658,7 @@ export class Raft {
       'only a candidate that voted for itself leads',
     )
     this.#leader = this.#self
+    this.#lastLedTerm = this.term
     this.#election.becomeLeader()
     this.#leadership = new Leadership({
       ...this.#options,

@@ -185,7 +185,7 @@ export type MessageBody =
     }
   /**
    * Confirms that the sender followed the leader of `term` after `round` was sent. No leader sends round 0. A
-   * response with round 0 only tells the leader of an earlier term that its term has ended.
+   * response with round 0 only tells a replica in an earlier term that its term has ended.
    */
   | { readonly type: 'heartbeatAnswer'; readonly round: number }
   /**
@@ -263,7 +263,7 @@ export type Action =
  * (rule 14).
  */
 export type PeerDisks = {
-  /** Whether the member's disk hangs, or is much slower than the other members' disks. */
+  /** Whether the member's disk hangs, or its disk or links are much slower than those of other members. */
   isSlow(peer: MemberId): boolean
   /**
    * Whether this member's disk is faster, so that a leader whose save has stalled should transfer leadership

@@ -33,6 +33,11 @@ const alarmRules: readonly AlarmRule[] = [
     advice: 'Check that disk. If it is healthy, restart the node.',
   },
   {
+    alarm: /^its links are slow/,
+    problem: 'links-slow',
+    advice: 'Check the network of that machine, and what else uses it.',
+  },
+  {
     alarm: /^its clock is /,
     problem: 'clock-wrong',
     advice: 'Set the clock of that machine, and run NTP on it.',

@@ -8,7 +8,7 @@ import type { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { NodeContext } from '../context.ts'
 import { LowSpaceDetector, spaceThresholds } from '../monitoring/free-space.ts'
 import type { Replica } from '../replica/replica.ts'
-import { hasSlowDisk } from './disk-monitor.ts'
+import { isSlowMember } from './speed-monitor.ts'
 
 type SpaceMonitorOptions = NodeContext & {
   /** Returns the free bytes of the disk that holds the data directory. */
@@ -215,7 +215,7 @@ export class SpaceMonitor {
   #canBeSuccessor(replica: Replica, peer: MemberId): boolean {
     const progress = replica.raft.progress?.get(peer)
     const peerStatus = this.#options.status(peer)
-    if (progress === undefined || peerStatus === undefined || hasSlowDisk(peerStatus)) return false
+    if (progress === undefined || peerStatus === undefined || isSlowMember(peerStatus)) return false
     return (
       progress.state === 'replicate' &&
       !progress.isDisconnected &&

@@ -18,6 +18,7 @@ export const logEvents = {
    */
   startRegistered: 'start-registered',
   slowDiskHandover: 'slow-disk-handover',
+  slowLinksHandover: 'slow-links-handover',
 
   /** The log was corrupt or missing, and the node has begun a new log. */
   logLost: 'log-lost',

@@ -99,6 +99,24 @@ const diskReport = closedObject({
   writeMs: closedObject({ log: Type.Optional(uint53), state: Type.Optional(uint53) }),
 })
 
+/** A node's report on the speed of its links (rule 14). */
+const linkReport = closedObject({
+  /** True if the sender's links are much slower than another voter's links. */
+  isSlow: Type.Boolean(),
+  /** From a leader: an upper bound of its recent round trips to a majority, in milliseconds. */
+  majorityMs: Type.Optional(uint53),
+  /** From a leader that waits for its links: asks the other voters for a trial with this much filler. */
+  trialBytes: Type.Optional(uint53),
+  /** The trial that the sender has just passed: the filler of each round, and the time of the slowest round. */
+  trial: Type.Optional(closedObject({ bytes: uint53, ms: uint53 })),
+})
+
+/** Asks for a `linkAnswer` at once. Sent only to members whose status has `links`. A trial adds `filler`. */
+export const linkProbeShape = closedObject({ id: uint53, filler: Type.Optional(Type.String()) })
+
+/** Confirms that a `linkProbe` has arrived. `isTrial` is true if the probe had filler. */
+export const linkAnswerShape = closedObject({ id: uint53, isTrial: Type.Boolean() })
+
 /** The most names of `cluster.yml` settings that a status message lists in `newKeys`. */
 export const maxNewConfigKeysInStatus = 16
 
@@ -202,6 +220,8 @@ export const statusShape = closedObject({
   load: Type.Optional(closedObject({ reads: loadStats, writes: loadStats })),
   /** The speed of the sender's disk. Nodes of earlier versions neither send nor read this field. */
   disk: Type.Optional(diskReport),
+  /** The speed of the sender's links. Nodes up to 0.6.0 neither send nor read this field. */
+  links: Type.Optional(linkReport),
 })
 
 /** Asks the leader to transfer leadership to the member with the id `to`. */

@@ -37,7 +37,7 @@ const noWait: DiskWait = { ms: 0, unitMs: 0 }
  * When a disk counts as consistently slow. The timer keeps the last `kept` samples of the write duration. The
  * newest sample must be slow, and so must `needed` of the kept samples.
  */
-const samplesForSustainedSlowness = { kept: 8, needed: 6 } as const
+export const samplesForSustainedSlowness = { kept: 8, needed: 6 } as const
 
 /**
  * How old a sample of the write duration may be, in milliseconds. `reported` applies to the duration that

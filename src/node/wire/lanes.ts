@@ -31,6 +31,9 @@ export function laneOf(message: PeerMessage): Lane {
     // A `traced` message uses the same lane as `forward`, because it must arrive before the command that it
     // announces.
     case 'traced':
+    // A probe and its answer measure how long entries and commands wait.
+    case 'linkProbe':
+    case 'linkAnswer':
       return 'bulk'
     case 'raft':
       return message.message.type === 'append' ? 'bulk' : 'control'

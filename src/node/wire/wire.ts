@@ -16,6 +16,8 @@ import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import {
   forwardRefusedShape,
   helloShape,
+  linkAnswerShape,
+  linkProbeShape,
   membersShape,
   refusalShape,
   requestShape,
@@ -72,6 +74,8 @@ const messagePackTypes = {
   transferLeadership: [35, transferShape],
   members: [36, membersShape],
   traced: [37, tracedShape],
+  linkProbe: [38, linkProbeShape],
+  linkAnswer: [39, linkAnswerShape],
 } as const
 
 /**

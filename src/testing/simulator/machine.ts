@@ -133,9 +133,9 @@ const stateVerifiedLogMessage = 'the stored data is intact'
 
 type LogLine = { readonly msg?: string; readonly event?: LogEvent }
 
-function withoutDiskReport(message: PeerMessage): PeerMessage {
+function withoutSpeedReports(message: PeerMessage): PeerMessage {
   if (message.type !== 'status') return message
-  const { disk, ...messageWithoutDisk } = message
+  const { disk, links, ...messageWithoutDisk } = message
   return messageWithoutDisk
 }
 
@@ -176,8 +176,8 @@ export class Machine {
   diskLatencyFactor = 1
   /** Extra milliseconds for each sync of the log and of the state. */
   syncDelayMs = { log: 0, state: 0 }
-  /** If false, the node's status messages omit the report on its disk, as those of an earlier release do. */
-  reportsDisk = true
+  /** If false, the node's status messages omit the reports on its disk and links, as those of an earlier release do. */
+  reportsSpeed = true
   /** How far the machine's wall clock is ahead of the true time, in milliseconds. */
   clockOffsetMs = 0
   /**
@@ -354,7 +354,7 @@ export class Machine {
       openLevel: (directory) => this.#openLevel(directory, nodeProcess, clock),
       transport: {
         ...transport,
-        send: (to, message) => transport.send(to, this.reportsDisk ? message : withoutDiskReport(message)),
+        send: (to, message) => transport.send(to, this.reportsSpeed ? message : withoutSpeedReports(message)),
       },
       environment: {
         random: random.next,

@@ -101,11 +101,15 @@ type MemoryConnection = {
 type DirectionState = {
   readonly lastArrivalAt: Record<Lane, number>
   readonly inFlightBytes: Record<Lane, number>
+  /** When a link with limited bandwidth will have sent all its messages. */
+  busyUntil: number
 }
 
 export class MemoryNetwork {
   readonly #scheduler: Scheduler
   readonly #random: () => number
+  /** Probes of links draw their own numbers and hold up no message, so that measuring does not change a run. */
+  readonly #randomOfProbes: () => number
   /** The started transports, by address. */
   readonly #nodes = new Map<string, MemoryTransport>()
   /**
@@ -127,12 +131,15 @@ export class MemoryNetwork {
    * messages if `lane` is undefined.
    */
   readonly #slowLinks = new Map<string, { readonly milliseconds: number; readonly lane: Lane | undefined }>()
+  /** The bandwidth from one node to another, if it is limited. */
+  readonly #bytesPerSecond = new Map<string, number>()
   #options: MemoryNetworkOptions
 
   constructor(options: MemoryNetworkOptions = {}) {
     this.#options = options
     this.#scheduler = options.scheduler ?? realScheduler
     this.#random = new Random(options.seed ?? 1).next
+    this.#randomOfProbes = new Random(~(options.seed ?? 1)).next
   }
 
   /**
@@ -178,10 +185,16 @@ export class MemoryNetwork {
     this.#slowLinks.set(`${from} ${to}`, { milliseconds, lane })
   }
 
-  /** Undoes every cut and every added delay. Messages in flight keep their arrival time. */
+  /** Limits the bandwidth from `from` to `to`, until `heal()`. */
+  throttle(from: string, to: string, bytesPerSecond: number): void {
+    this.#bytesPerSecond.set(`${from} ${to}`, bytesPerSecond)
+  }
+
+  /** Undoes every cut, added delay and limit. Messages in flight keep their arrival time. */
   heal(): void {
     this.#cutLinks.clear()
     this.#slowLinks.clear()
+    this.#bytesPerSecond.clear()
     for (const node of this.#nodes.values()) this.updateConnections(node)
   }
 
@@ -264,27 +277,31 @@ export class MemoryNetwork {
     const wouldOverflowOutbox = direction.inFlightBytes[lane] + bytes.length > laneBounds[lane].outboxBytes
     if (direction.inFlightBytes[lane] > 0 && wouldOverflowOutbox) return false
     const { hello } = from
-    const copyCount = this.#random() < (this.#options.duplication ?? 0) ? 2 : 1
+    const isProbe = message.type === 'linkProbe' || message.type === 'linkAnswer'
+    const random = isProbe ? this.#randomOfProbes : this.#random
+    const copyCount = random() < (this.#options.duplication ?? 0) ? 2 : 1
     for (let copy = 0; copy < copyCount; copy++) {
-      const isLost = this.#random() < (this.#options.loss ?? 0)
+      const isLost = random() < (this.#options.loss ?? 0)
+      const arrives = () => !isLost && connection.isOpen && !this.#isCut(from.self, to)
       const now = this.#scheduler.now()
+      const msPerByte = 1000 / (this.#bytesPerSecond.get(`${from.self} ${to}`) ?? Number.POSITIVE_INFINITY)
+      const sentAt = now + occupy(direction, { lane, bytes: bytes.length, msPerByte, now })
       // A message never arrives before an earlier message of the same stream, even if it has drawn a lower
       // latency.
       const arrivalTime = Math.max(
         direction.lastArrivalAt[lane],
-        now + this.#drawDelayMs() + this.#extraDelayMs(from.self, to, lane),
+        sentAt + this.#drawDelayMs(random) + this.#extraDelayMs(from.self, to, lane),
       )
-      direction.lastArrivalAt[lane] = arrivalTime
+      if (!isProbe) direction.lastArrivalAt[lane] = arrivalTime
+      for (let part = progressIntervalBytes; part < bytes.length; part += progressIntervalBytes) {
+        this.#scheduler.after(arrivalTime - now - (bytes.length - part) * msPerByte, () => {
+          if (arrives()) receiver.handlers?.partialMessage(from.self)
+        })
+      }
       direction.inFlightBytes[lane] += bytes.length
       this.#scheduler.after(arrivalTime - now, () => {
         direction.inFlightBytes[lane] -= bytes.length
-        if (isLost || !connection.isOpen || this.#isCut(from.self, to)) return
-        for (
-          let deliveredBytes = progressIntervalBytes;
-          deliveredBytes < bytes.length;
-          deliveredBytes += progressIntervalBytes
-        )
-          receiver.handlers?.partialMessage(from.self)
+        if (!arrives()) return
         receiver.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
     }
@@ -461,9 +478,9 @@ export class MemoryNetwork {
       : slowLink.milliseconds
   }
 
-  #drawDelayMs(): number {
+  #drawDelayMs(random = this.#random): number {
     const { min, max } = this.#options.delay ?? { min: 0, max: 0 }
-    return min + this.#random() * (max - min)
+    return min + random() * (max - min)
   }
 
   #direction(connection: MemoryConnection, from: MemoryTransport): DirectionState {
@@ -472,6 +489,7 @@ export class MemoryNetwork {
     const direction = directionBySender.get(from) ?? {
       lastArrivalAt: { control: 0, bulk: 0 },
       inFlightBytes: { control: 0, bulk: 0 },
+      busyUntil: 0,
     }
     directionBySender.set(from, direction)
     return direction
@@ -584,6 +602,20 @@ export class MemoryTransport implements Transport {
 }
 
 const redialMs = 5000
+
+/** A control message waits behind at most this many bytes, as behind the smallest real send window. */
+const sendWindowBytes = 16 * 1024
+
+/** Takes a message's share of the bandwidth, and returns the milliseconds until its last byte is sent. */
+function occupy(
+  direction: DirectionState,
+  { lane, bytes, msPerByte, now }: { lane: Lane; bytes: number; msPerByte: number; now: number },
+): number {
+  if (msPerByte === 0) return 0
+  const queueMs = Math.max(0, direction.busyUntil - now)
+  direction.busyUntil = now + queueMs + bytes * msPerByte
+  return (lane === 'bulk' ? queueMs : Math.min(queueMs, sendWindowBytes * msPerByte)) + bytes * msPerByte
+}
 
 function asOlderLeaderMessage(message: PeerMessage): PeerMessage {
   if (message.type !== 'forwardRefused' || message.after === undefined) return message

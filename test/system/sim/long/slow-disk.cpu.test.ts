@@ -162,8 +162,8 @@ describe('a leader with an unhealthy disk', () => {
 
   it('transfers leadership when its database writes hang, even if its followers run an older release that reports no disk latency', () =>
     play(async ({ leader, second, third, write, successors }) => {
-      second.reportsDisk = false
-      third.reportsDisk = false
+      second.reportsSpeed = false
+      third.reportsSpeed = false
       await write(1500)
       leader.liveState?.state.hang()
       await write(8000)

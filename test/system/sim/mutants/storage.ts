@@ -218,7 +218,7 @@ export const storage: readonly Mutant[] = [
   // ── unhealthy disks ─────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(
     'leads on with a sick disk',
-    'node/health/disk-monitor.ts',
+    'node/health/speed-monitor.ts',
     'this.#transferToFasterVoter(symptom)',
     'return',
     withFaults([], { faultPhaseMs: 500, livenessTest: 'leader with a sick disk' }),
