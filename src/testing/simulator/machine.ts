@@ -135,8 +135,8 @@ type LogLine = { readonly msg?: string; readonly event?: LogEvent }
 
 function withoutSpeedReports(message: PeerMessage): PeerMessage {
   if (message.type !== 'status') return message
-  const { disk, links, ...messageWithoutDisk } = message
-  return messageWithoutDisk
+  const { disk, links, ...olderMessage } = message
+  return olderMessage
 }
 
 export class Machine {
