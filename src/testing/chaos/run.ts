@@ -14,7 +14,7 @@ import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
 import { RoleObserver } from './checks/observer.ts'
 import { fetchAllReplicaContents } from './checks/replicas.ts'
 import { excuseInterference, interferencePollMs, UserAccess } from './checks/user-access.ts'
-import { formatMiB, type RunFindings, type StepRecord } from './checks/verdict.ts'
+import { formatMiB, isWriteResult, maxWriteGapMs, type RunFindings, type StepRecord } from './checks/verdict.ts'
 import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
@@ -28,7 +28,7 @@ import { hasProcfs, host } from './cluster/local-nodes.ts'
 import { type Crash, ProcessCluster } from './cluster/process-cluster.ts'
 import { startRedisBalancer } from './cluster/redis-balancer.ts'
 import { FaultTargets, type InjectedFault, type PlannedFault } from './faults/fault.ts'
-import { faultNamed } from './faults/faults.ts'
+import { faultNamed, leaveHealthyMajority } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, selectFaults } from './faults/selection.ts'
 import { profileOf } from './profiles.ts'
@@ -48,6 +48,9 @@ type FinalFindings = Pick<RunFindings, 'replicas' | 'leaks' | 'finalCheckError' 
 
 /** The deadline for all nodes to serve clients again after a fault has ended, in seconds. */
 const recoverySeconds = 60
+
+/** How long one fault may hold up the other fault of its step. A stall in that time still shows. */
+const maxOverlapMs = maxWriteGapMs + 2000
 
 /** The deadline for the nodes to release the resources of disconnected clients, in seconds. */
 const resourceReleaseSeconds = 20
@@ -412,7 +415,7 @@ class ChaosRun {
     try {
       for (const injection of step.injections) {
         this.#currentFault = injection.fault
-        const injectedFault = await this.#beginInjection(injection)
+        const injectedFault = await this.#beginInjection(injection, injectedFaults)
         injectedFaults.push(injectedFault)
         const { fault } = injection
         injections.push({
@@ -420,12 +423,16 @@ class ChaosRun {
           description: injectedFault.description,
           nodes: injectedFault.nodes,
           corruption: injectedFault.corruption,
-          staysAvailable: faultNamed(fault).staysAvailable,
+          staysAvailable: leaveHealthyMajority(
+            [...injections, { fault, ...injectedFault }],
+            this.#cluster.ids.length,
+          ),
         })
         this.#currentFault = injections.map((one) => `${one.fault}: ${one.description}`).join(' with ')
         this.#listener.log(`${step.number}. ${fault}: ${injectedFault.description}`)
       }
       await this.#wait(step.faultMs)
+      if (injections.every(({ staysAvailable }) => staysAvailable)) await this.#waitForWrite()
       for (const { waitForReaction } of injectedFaults) await waitForReaction?.()
     } catch (error) {
       failure = `${step.injections.map(({ fault }) => fault).join(' with ')}: ${String(error)}`
@@ -449,9 +456,28 @@ class ChaosRun {
     return failure === undefined ? stepRecord : { ...stepRecord, failure }
   }
 
-  async #beginInjection(injection: PlannedFault): Promise<InjectedFault> {
+  /** Keeps the faults until the next write succeeds or is overdue, because healing them would hide a stall. */
+  async #waitForWrite(): Promise<void> {
+    const lastWriteAtMs = () =>
+      this.#history.events.findLast((event) => event.type === 'ok' && isWriteResult(event.result))?.time ?? 0
+    const before = lastWriteAtMs()
+    const deadline = Math.max(before, this.#openStep?.startedAtMs ?? 0) + maxWriteGapMs
+    while (lastWriteAtMs() === before && this.#now() <= deadline) if (!(await this.#wait(50))) return
+  }
+
+  /** Heals the `earlier` faults if they hold this one up, as a thin link does with a node that catches up. */
+  async #beginInjection(injection: PlannedFault, earlier: readonly InjectedFault[]): Promise<InjectedFault> {
     const targets = await FaultTargets.choose(this.#cluster, injection)
-    return faultNamed(injection.fault).begin(targets)
+    const begun = faultNamed(injection.fault).begin(targets)
+    if (earlier.length === 0) return begun
+    const inTime = await Promise.race([begun, delay(maxOverlapMs, undefined, { ref: false })])
+    if (inTime !== undefined) return inTime
+    for (const { heal } of earlier) await heal()
+    const fault = await begun
+    return {
+      ...fault,
+      description: `${fault.description} (the other fault ended after ${maxOverlapMs / 1000} s)`,
+    }
   }
 
   async #runFinalChecks(initialResources: NodeResources): Promise<FinalFindings> {

@@ -32,6 +32,7 @@ export type StepRecord = {
     readonly fault: string
     readonly description: string
     readonly nodes: readonly string[]
+    /** Whether this fault and the earlier faults of its step leave a majority working. */
     readonly staysAvailable: boolean
     readonly corruption?: Corruption | undefined
   }[]
@@ -97,10 +98,10 @@ export type Violation = {
 }
 
 /**
- * If a single fault leaves a majority of the nodes working, the cluster must acknowledge some write at least
+ * If the faults leave a majority of the nodes working, the cluster must acknowledge some write at least
  * once in this many milliseconds.
  */
-const maxWriteGapMs = 10_000
+export const maxWriteGapMs = 10_000
 /** No node may use more memory than this many bytes. It is the memory limit of a node on Kubernetes. */
 const maxMemoryBytes = 1024 ** 3
 /** The report has at most this many violations of each type. */
@@ -387,7 +388,7 @@ function duplicateWriteViolations(
 function availabilityViolations(step: StepRecord, events: readonly HistoryEvent[]): readonly Violation[] {
   const stepLabel = `Step ${step.number}, ${step.injections.map(({ description }) => description).join(' with ')}`
   if (step.failure !== undefined) return [{ type: 'not-recovered', text: `${stepLabel}: ${step.failure}` }]
-  if (!step.injections.every(({ staysAvailable }) => staysAvailable) || step.injections.length > 1) return []
+  if (!step.injections.every(({ staysAvailable }) => staysAvailable)) return []
   const gapMs = longestWriteGapMs(step, events)
   if (gapMs <= maxWriteGapMs) return []
   return [

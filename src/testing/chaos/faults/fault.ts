@@ -63,6 +63,8 @@ export type Fault = {
   readonly mustRunAlone: boolean
   /** Whether a majority works normally during the fault, so that writes must succeed. */
   readonly staysAvailable: boolean
+  /** Whether the affected nodes still count towards that majority while a second fault hits other nodes. */
+  readonly leavesNodesWorking?: true
   readonly begin: (targets: FaultTargets) => Promise<InjectedFault>
 }
 

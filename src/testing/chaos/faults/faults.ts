@@ -1,10 +1,10 @@
 // The list of all chaos faults, and the faults that kill, pause or restart processes.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { smallRequestTimeoutMs, stopTimeoutSeconds } from '../cluster/local-nodes.ts'
+import { stopTimeoutSeconds } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { diskFaults } from './disk.ts'
-import { type Fault, type FaultTargets, nothingToHeal, waitUntilServing } from './fault.ts'
+import { type Fault, nothingToHeal, waitUntilServing } from './fault.ts'
 import { leaderDiskFaults } from './leader-disk.ts'
 import { memberFaults } from './members.ts'
 import { networkFaults } from './network.ts'
@@ -15,6 +15,8 @@ const faultDefaults = {
   mustRunAlone: false,
   staysAvailable: true,
 } as const
+
+const transferTimeoutMs = 4000
 
 const processFaults: readonly Fault[] = [
   {
@@ -98,16 +100,26 @@ const processFaults: readonly Fault[] = [
     ...faultDefaults,
     name: 'transfer',
     description: 'leadership is handed from node to node',
+    leavesNodesWorking: true,
     begin: async (targets) => {
-      const newLeaders = Array.from({ length: targets.randomBetween(2, 5) }, () =>
+      const wanted = Array.from({ length: targets.randomBetween(2, 5) }, () =>
         targets.random.pick(targets.nodeOrder),
       )
-      for (const id of newLeaders) {
-        await transferLeadership(targets, id)
+      const newLeaders: string[] = []
+      const outcomes: string[] = []
+      for (const id of wanted) {
+        const leader = await targets.cluster.knownLeader()
+        if (id === leader) continue
+        if (!(await transferLeadership(targets.cluster, id))) {
+          outcomes.push(`${id} did not take over within ${transferTimeoutMs / 1000} s`)
+          break
+        }
+        newLeaders.push(id)
         await delay(targets.randomBetween(0, 400))
       }
+      if (newLeaders.length > 0) outcomes.unshift(`handed leadership to ${newLeaders.join(', ')}`)
       return {
-        description: `handed leadership to ${newLeaders.join(', ')}`,
+        description: outcomes.join('; ') || `${wanted[0]} led already`,
         nodes: newLeaders,
         heal: nothingToHeal,
       }
@@ -116,6 +128,7 @@ const processFaults: readonly Fault[] = [
   {
     ...faultDefaults,
     name: 'clock',
+    leavesNodesWorking: true,
     description: 'the wall clocks of a minority jump, and jump back when it ends',
     canRunInBackground: true,
     begin: async (targets) => {
@@ -148,29 +161,35 @@ export function faultNamed(name: string): Fault {
   return fault
 }
 
+/** Whether these simultaneous faults leave a majority of the nodes working, so that writes must succeed. */
+export function leaveHealthyMajority(
+  injections: readonly { readonly fault: string; readonly nodes: readonly string[] }[],
+  nodeCount: number,
+): boolean {
+  if (!injections.every(({ fault }) => faultNamed(fault).staysAvailable)) return false
+  const harmful = injections.filter(({ fault }) => faultNamed(fault).leavesNodesWorking !== true)
+  return harmful.length < 2 || new Set(harmful.flatMap(({ nodes }) => nodes)).size < nodeCount / 2
+}
+
 function startAll(cluster: ProcessCluster, ids: readonly string[]): void {
   for (const id of ids) cluster.start(id)
 }
 
-/**
- * Asks one node after another to transfer the leadership to `to`. A refusal is acceptable, because the
- * cluster may be busy with another change.
- */
-async function transferLeadership({ cluster, nodeOrder }: FaultTargets, to: string): Promise<void> {
-  for (const id of nodeOrder) {
-    try {
-      const response = await cluster.fetch(id, '/v1/cluster/leader', {
-        method: 'POST',
-        headers: { 'content-type': 'application/json' },
-        body: JSON.stringify({ to }),
-        ms: smallRequestTimeoutMs,
-      })
-      await response.arrayBuffer()
-      if (response.ok) return
-    } catch {
-      // The node did not respond, so the loop asks the next node.
-    }
+/** Asks `to` to become the leader, and returns whether it has. */
+async function transferLeadership(cluster: ProcessCluster, to: string): Promise<boolean> {
+  try {
+    const response = await cluster.fetch(to, '/v1/cluster/leader', {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ to }),
+      ms: transferTimeoutMs,
+    })
+    await response.arrayBuffer()
+    if (response.ok) return true
+  } catch {
+    // The response may only be late, because it waits for its audit entry.
   }
+  return (await cluster.knownLeader()) === to
 }
 
 function formatMinutes(minutes: number): string {

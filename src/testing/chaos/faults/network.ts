@@ -69,7 +69,7 @@ export const networkFaults: readonly Fault[] = [
     ...faultDefaults,
     name: 'latency',
     description: 'every byte between nodes takes longer',
-    staysAvailable: false,
+    leavesNodesWorking: true,
     canRunInBackground: true,
     begin: async (targets) => {
       const latencyMs = targets.randomBetween(10, 120)
@@ -83,7 +83,6 @@ export const networkFaults: readonly Fault[] = [
   {
     ...faultDefaults,
     name: 'jitter',
-    staysAvailable: false,
     description: 'what goes to and from a minority arrives unevenly, up to longer than a heartbeat',
     canRunInBackground: true,
     begin: async (targets) => {
@@ -98,7 +97,6 @@ export const networkFaults: readonly Fault[] = [
   {
     ...faultDefaults,
     name: 'trickle',
-    staysAvailable: false,
     description: 'the links of a minority carry a few kilobytes a second',
     canRunInBackground: true,
     begin: async (targets) => {
