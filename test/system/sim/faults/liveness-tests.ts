@@ -17,6 +17,7 @@ const livenessTests: ReadonlyMap<string, LivenessTest> = new Map([
   ['leader on a thin line', thinLine],
   ['more writes than disks take', overload],
   ['leader with a sick disk', slowDiskTrial],
+  ['leader with little bandwidth', littleBandwidth],
 ])
 
 export const livenessTestNames: readonly string[] = [...livenessTests.keys()]
@@ -84,6 +85,31 @@ async function thinLine(
   // Drops the messages in flight, because they would delay all later messages.
   for (const { peer } of others) network.breakConnection(leader.peer, peer)
   return took < within ? undefined : `no write in ${Math.round(took)} ms, though the others could commit`
+}
+
+/**
+ * Gives the leader's links less bandwidth than the writes need, so that the logs still grow, but ever later.
+ * Expects another node to take over.
+ */
+async function littleBandwidth(
+  cluster: Cluster,
+  random: Random,
+  { leader, others }: Roles,
+): Promise<string | undefined> {
+  const { network, world } = cluster
+  // The simulator's small window of entries takes most of a second at this rate.
+  const bytesPerSecond = 14_000
+  const bytes = 700
+  for (const { peer } of others) network.throttle(leader.peer, peer, bytesPerSecond)
+  const change = { type: 'set', key: 'large 0', value: 'v'.repeat(bytes) } as const
+  const end = world.now + handoverMs
+  while ((cluster.leader ?? leader) === leader && world.now < end) {
+    cluster.change(random.pick(others).id, change, 2000).catch(() => 'a slow leader lets writes time out')
+    await world.sleep((1000 * bytes) / bytesPerSecond)
+  }
+  network.heal()
+  for (const { peer } of others) network.breakConnection(leader.peer, peer)
+  return world.now < end ? undefined : `${leader.id} still leads after ${handoverMs} ms`
 }
 
 /**

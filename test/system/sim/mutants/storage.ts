@@ -223,4 +223,16 @@ export const storage: readonly Mutant[] = [
     'return',
     withFaults([], { faultPhaseMs: 500, livenessTest: 'leader with a sick disk' }),
   ),
+  mutantOf(
+    'leads on with slow links',
+    'node/health/speed-monitor.ts',
+    ' ?? this.#leaderLinkSymptom()',
+    '',
+    withFaults([], {
+      faultPhaseMs: 500,
+      clients: 1,
+      thinkTimeMs: 150,
+      livenessTest: 'leader with little bandwidth',
+    }),
+  ),
 ]
