@@ -52,6 +52,13 @@ groups:
         labels: { severity: warning }
         annotations:
           { summary: "The disk of {{ $labels.instance }} hangs or is much slower than the others: check it." }
+      - alert: TrivetLinksSlow
+        # An average, because thin links are slow only while they carry writes.
+        expr: avg_over_time(trivet_links_slow[2m]) > 0.3
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          { summary: "The links of {{ $labels.instance }} are much slower than the others: check its network." }
       - alert: TrivetRepaired
         # Most repairs happen at a start, before the first scrape. Then the counter shows no increase.
         expr: >-

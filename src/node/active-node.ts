@@ -152,6 +152,7 @@ export class ActiveNode {
    * After it has lost its Raft log, it also refuses them until the cluster has accepted the new log.
    */
   get isClosed(): boolean {
+    if (this.#options.deletionDetector.isGone) return true
     return this.replica.status.rebuilding !== undefined || this.supervisor.notServingReason !== undefined
   }
 

@@ -9,6 +9,7 @@ import type { Member, MemberId } from '../raft/types.ts'
 import { version } from '../runtime/version.ts'
 import { supports } from '../store/model/features.ts'
 import { isName } from '../store/model/names.ts'
+import { dataGoneAlarm } from './diagnosis/data-gone.ts'
 import { ClockMonitor } from './health/clock-monitor.ts'
 import type { SpeedMonitor } from './health/speed-monitor.ts'
 import type { BootstrapRequest, BootstrapState } from './members/bootstrap-protocol.ts'
@@ -144,6 +145,8 @@ export class MessageRouter {
         ? { index: replica.raft.log.lastIndex, term: replica.raft.log.lastTerm }
         : { index: machine?.lastApplied ?? 0, term: machine?.lastAppliedTerm ?? 0 }
     const lastApplied = machine?.lastApplied ?? 0
+    const { isGone } = this.#deps.deletionDetector
+    const links = speedMonitor.linkReport
     const lastAnswered = replica.raft.log.appliedIndex
     return {
       type: 'status',
@@ -155,19 +158,22 @@ export class MessageRouter {
       ...(role === 'leader' && lastAnswered < lastApplied && { lastAnswered }),
       clock: clock.wall(),
       freeBytes: spaceMonitor.freeBytes,
-      alarms: [
-        ...livenessFailures(),
-        ...speedMonitor.alarms,
-        ...spaceMonitor.alarms,
-        ...supervisor.alarms,
-        ...this.#clockMonitor.alarms,
-      ],
+      alarms: isGone
+        ? [dataGoneAlarm]
+        : [
+            ...livenessFailures(),
+            ...speedMonitor.alarms,
+            ...spaceMonitor.alarms,
+            ...supervisor.alarms,
+            // Slow links delay the other members' clock readings, so that a right clock seems to be ahead.
+            ...(links.isSlow ? [] : this.#clockMonitor.alarms),
+          ],
       http: own.http,
       p2p: own.p2p,
       ...upgradeStatus(this.#deps.settings, replica.commandVersion),
       configurationIndex: members.committedConfigurationIndex,
       log: identity,
-      repairing: isStateLost || supervisor.notServingReason !== undefined,
+      repairing: isGone || isStateLost || supervisor.notServingReason !== undefined,
       last: lastEntry,
       ...(memberAhead !== undefined && isName(memberAhead) && { witness: memberAhead }),
       ...(machine === undefined && { stateless: true }),
@@ -175,7 +181,7 @@ export class MessageRouter {
       ...(this.#deps.watchHub.size > 0 && { hasWatchers: true }),
       load: load.loads,
       disk: speedMonitor.diskReport,
-      links: speedMonitor.linkReport,
+      ...(!isGone && { links }),
       // Send the leader only if its name is known, because the schema of this field accepts a name but no
       // peer id. The name may be unknown while a leader removes itself from the cluster.
       ...(leader !== undefined && isName(leader) ? { leader } : {}),
@@ -273,6 +279,11 @@ export class MessageRouter {
     const activeNode = getActiveNode()
     if (activeNode === undefined) return
     const { replica, supervisor, speedMonitor } = activeNode
+    // A node without files only keeps its view of the others. Anything more could start a repair.
+    if (this.#deps.deletionDetector.isGone) {
+      if (message.type === 'status') clusterView.onStatus(from, message, replica.status)
+      return
+    }
     members.onMessage(from, message, hello)
     switch (message.type) {
       case 'raft':

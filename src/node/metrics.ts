@@ -84,6 +84,7 @@ export function gatherMetrics(
     ],
     freeBytes: spaceMonitor.freeBytes,
     isDiskSlow: speedMonitor?.diskReport.isSick ?? false,
+    areLinksSlow: speedMonitor?.linkReport.isSlow ?? false,
     clocks: clusterView.clockOffsets(members),
   }
 }

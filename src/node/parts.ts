@@ -4,6 +4,7 @@ import type { NodeAddress, NodeSettings } from './config/settings.ts'
 import type { NodeContext } from './context.ts'
 import type { NodeDependencies } from './dependencies.ts'
 import type { ClusterView } from './health/cluster-view.ts'
+import type { DeletionDetector } from './health/deletion-detector.ts'
 import type { SpaceMonitor } from './health/space-monitor.ts'
 import type { Members } from './members/members.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
@@ -19,6 +20,7 @@ export type NodeParts = Omit<NodeDependencies, 'onFatal'> &
     readonly members: Members
     readonly clusterView: ClusterView
     readonly spaceMonitor: SpaceMonitor
+    readonly deletionDetector: DeletionDetector
     readonly load: LoadMeter
     readonly watchHub: WatchHub
   }

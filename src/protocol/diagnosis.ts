@@ -43,6 +43,8 @@ export type ProblemCode =
   /** A member's log is new or restored from a copy, so the member does not vote yet. */
   | 'not-admitted'
   | 'member-down'
+  /** The files of a running member were deleted or moved. */
+  | 'data-gone'
   | 'states-differ'
   | 'disk-full'
   | 'disk-slow'

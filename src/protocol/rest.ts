@@ -32,6 +32,8 @@ export const headers = {
   stale: 'Trivet-Stale',
   /** `true` when the node is about to stop: send the next request to another node. */
   draining: 'Trivet-Draining',
+  /** `true` from a follower whose disk or links are slow: prefer another node. */
+  slow: 'Trivet-Slow',
   /** When the key expires, ISO 8601; absent when it does not expire. */
   expires: 'Trivet-Expires',
   /** `true` when the key is attached to a lease. */

@@ -434,6 +434,11 @@ export class Raft {
     return true
   }
 
+  /** Stops leading or following. Call this before the replica falls silent for good. */
+  forgetLeader(): void {
+    this.#becomeFollower(this.term, undefined)
+  }
+
   /** The voter that could take over soonest; undefined if this replica does not lead, or no voter could. */
   bestSuccessor(): MemberId | undefined {
     return this.#leadership?.bestSuccessor(this.#now)

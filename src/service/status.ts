@@ -65,6 +65,11 @@ export class Status {
     return this.#node.state.lastApplied
   }
 
+  /** See `NodeApi.isSlow`. */
+  get isSlow(): boolean {
+    return this.#node.isSlow
+  }
+
   get hasState(): boolean {
     return this.#node.state.lastApplied > 0
   }

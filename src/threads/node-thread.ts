@@ -46,6 +46,7 @@ export class NodeThreadClient {
     time: Date.now() - performance.now(),
     clockJump: undefined,
     hasCaughtUp: false,
+    isSlow: false,
     clusterId: undefined,
   }
   /** When the last message from the node's thread arrived, by `performance.now()`. */

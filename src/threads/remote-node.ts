@@ -241,6 +241,10 @@ export class RemoteNode implements NodeApi {
     return this.#nodeThread.nodeStatus.commandVersion
   }
 
+  get isSlow(): boolean {
+    return this.#nodeThread.nodeStatus.isSlow
+  }
+
   get hasCaughtUp(): boolean {
     return this.#nodeThread.nodeStatus.hasCaughtUp
   }

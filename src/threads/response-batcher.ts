@@ -101,7 +101,7 @@ export class ResponseBatcher {
   }
 
   #send({ revision, responses, valueBytes }: ResponseBatch): void {
-    const { state, leader, commandVersion, time, clockJump, hasCaughtUp } = this.#node
+    const { state, leader, commandVersion, time, clockJump, hasCaughtUp, isSlow } = this.#node
     const message: ThreadMessage = {
       revision,
       lastApplied: state.lastApplied,
@@ -111,6 +111,7 @@ export class ResponseBatcher {
       time,
       clockJump,
       hasCaughtUp,
+      isSlow,
       clusterId: clusterIdOf(this.#node),
       changedTokens: this.#catalogSync.takeChangedTokens(),
       changedStores: this.#catalogSync.takeChangedStores(),

@@ -67,6 +67,7 @@ export type ThreadMessage = {
   readonly time: number
   readonly clockJump: ClockJump | undefined
   readonly hasCaughtUp: boolean
+  readonly isSlow: boolean
   /** Undefined while the node has no state. The client thread then forgets all tokens and stores. */
   readonly clusterId: string | undefined
   /**

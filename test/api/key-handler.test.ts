@@ -107,3 +107,10 @@ test('a draining node sends Connection: close exactly once, even when it refuses
     })
   }
 })
+
+test('a node sends Trivet-Slow only while it is slow', async () => {
+  const { as, node } = await startApiFixture()
+  expect((await as('GET', path)).headers['trivet-slow']).toBeUndefined()
+  node.isSlow = true
+  expect((await as('GET', path)).headers['trivet-slow']).toBe('true')
+})

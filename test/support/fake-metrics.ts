@@ -40,5 +40,6 @@ export const fakeMetrics: NodeMetrics = {
   ],
   freeBytes: 1_000_000,
   isDiskSlow: false,
+  areLinksSlow: false,
   clocks: { clock: -250, time: 1500 },
 }

@@ -96,6 +96,7 @@ export class FakeNode implements LocalNode {
   readonly version = '0.1.0'
   readonly commandVersion = commandVersion
   hasCaughtUp = true
+  isSlow = false
   readonly state = new WatchedState()
   readonly audit: AuditLog = new AuditLog({
     node: this,

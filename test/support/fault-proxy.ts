@@ -50,6 +50,7 @@ export class FaultProxy {
   readonly batches: number[] = []
   maxBatch = Number.POSITIVE_INFINITY
   draining = false
+  slow = false
   /** The total size of all response bodies, in bytes. */
   bytes = 0
   readonly #upstream: Upstream
@@ -92,6 +93,7 @@ export class FaultProxy {
     const seen = { method, path, headers, body: await buffer(incoming) }
     const fault = this.#record(seen)
     if (this.draining) response.setHeader('Trivet-Draining', 'true')
+    if (this.slow) response.setHeader('Trivet-Slow', 'true')
     if (fault?.type === 'cutBefore') return response.destroy()
     if (fault?.type === 'foreign')
       return response.writeHead(fault.status, fault.headers).end('<h1>proxy</h1>')

@@ -85,6 +85,7 @@ export class ResponseContext {
     const trace = message === undefined ? undefined : traceparentOf(message)
     if (trace !== undefined) headerList.push('traceparent', trace)
     if (this.#isDraining) headerList.push(headers.draining, 'true')
+    if (this.#nodeStatus.isSlow) headerList.push(headers.slow, 'true')
     return headerList
   }
 }

@@ -204,6 +204,7 @@ function healthMetrics({
   repairs,
   freeBytes,
   isDiskSlow,
+  areLinksSlow,
   clocks,
 }: NodeMetrics): object[] {
   const repairSeries = seriesBy('what', Object.entries({ log: repairs.log, state: repairs.state }))
@@ -219,6 +220,11 @@ function healthMetrics({
       'trivet_disk_sick',
       '1 while the disk hangs, or is much slower than that of another voter',
       isDiskSlow,
+    ),
+    gauge(
+      'trivet_links_slow',
+      '1 while the links are much slower than those between other voters',
+      areLinksSlow,
     ),
     gauge(
       'trivet_clock_offset_seconds',

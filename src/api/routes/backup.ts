@@ -8,6 +8,8 @@ import { defaultContentType } from '../../protocol/rest.ts'
 import { sendContinueIfExpected, stopBodyTimer } from '../http/body.ts'
 import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
+import { closedObject } from '../schemas/fields.ts'
+import { ReadQuery } from '../schemas/keys.ts'
 import { binaryContent } from '../schemas/openapi.ts'
 
 const backupDescription = 'The backup, in frames with checksums that end with counts and a digest'
@@ -19,6 +21,7 @@ export const backupRoutes = [
     rule: { requiredAccess: 'backup', authorizationMode: 'read' },
     operationId: 'downloadBackup',
     summary: 'Download a consistent backup of stores, keys and tokens',
+    query: closedObject({ consistency: ReadQuery.properties.consistency }),
     openApi: { response: { 200: { description: backupDescription, ...binaryContent(backupDescription) } } },
     handler: async ({ service, permit, openReservation, reply, responseContext }) => {
       const frames = await service.admin.backup(permit, openReservation())

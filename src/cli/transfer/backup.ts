@@ -2,7 +2,7 @@
 // digest is verified whenever the file is written or read.
 
 import { text } from 'node:stream/consumers'
-import type { Command } from 'commander'
+import { type Command, Option } from 'commander'
 import { corruptBackupError } from '../../protocol/backup.ts'
 import { decodeBackup, decodeHeader } from '../../store/snapshots/backup-format.ts'
 import { type JsonBody, parseJsonBody } from '../client/api-requests.ts'
@@ -18,12 +18,21 @@ import { bytesText, createProgressBar, keysText, type ProgressBar } from '../pro
 import { type PartialRestoreFlags, restoreStoreFromBackup } from './partial-restore.ts'
 import { keyCountOf, verifyBackup } from './verify-backup.ts'
 
-type BackupOptions = ConnectionOptions & { readonly json?: true }
+type BackupOptions = ConnectionOptions & {
+  readonly json?: true
+  readonly consistency?: 'linearizable' | 'stale'
+}
 
 /** Adds `trivet backup` and `trivet restore`. */
 export function addBackupCommands(program: Command): void {
   withConnectionFlags(program.command('backup'), '60s')
     .argument('<file>', 'file or pipe to write, or - for standard output')
+    .addOption(
+      new Option('--consistency <level>', 'stale saves the data of a node whose files are gone').choices([
+        'linearizable',
+        'stale',
+      ]),
+    )
     .summary('back up the whole cluster')
     .description(
       'Writes all stores, keys, revisions, expiries and token hashes as of one revision, and verifies their digest. A regular file ' +
@@ -75,7 +84,7 @@ export async function backup(file: string, options: BackupOptions, progress: Pro
   // the pipe unopened, and the program that reads the pipe would wait forever.
   await using pipe = (await isPipeOrDevice(file)) ? await Output.open(file) : undefined
   const backupTotals = await runTransfer(connection, {
-    path: '/v1/backup',
+    path: options.consistency === 'stale' ? '/v1/backup?consistency=stale' : '/v1/backup',
     canRestart: pipe === undefined,
     progress,
     async receive(chunks) {

@@ -4,6 +4,7 @@
 import { joinNames } from '../../protocol/diagnosis.ts'
 import { alarmFinding, withFullStop } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
+import { dataGoneAlarm, dataGoneFinding } from './data-gone.ts'
 import { type DiagnosisFacts, type Exclusion, idsOf, type MemberFacts } from './facts.ts'
 import { diagnoseNoLeader, memberAheadOfLeaderFinding } from './no-leader.ts'
 import { isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
@@ -28,8 +29,15 @@ export function diagnose(facts: DiagnosisFacts): readonly SafeFinding[] {
   const { own, members, bootstrap, exclusion, leader, repairReason } = facts
   if (bootstrap !== undefined) return [bootstrapFinding(facts, bootstrap)]
   if (exclusion !== undefined) return [exclusionFinding(facts, exclusion)]
+  // Give no advice about a missing leader while files are gone, because it may be to restart their member.
+  const membersWithoutFiles = members
+    .filter(({ alarms }) => alarms?.includes(dataGoneAlarm))
+    .sort((a, b) => Number(b.id === own.id) - Number(a.id === own.id))
+  if (membersWithoutFiles.length > 0 && leader === undefined) return membersWithoutFiles.map(dataGoneFinding)
   const alarms = members.flatMap(({ id, alarms = [] }) =>
-    alarms.filter((alarm) => id !== own.id || alarm !== repairReason).map((alarm) => alarmFinding(id, alarm)),
+    alarms
+      .filter((alarm) => alarm !== dataGoneAlarm && (id !== own.id || alarm !== repairReason))
+      .map((alarm) => alarmFinding(id, alarm)),
   )
   // Advise nothing else while two processes share a key, because their reports make intact members look like
   // older copies.
@@ -47,6 +55,7 @@ export function diagnose(facts: DiagnosisFacts): readonly SafeFinding[] {
   const otherMembers = members.filter(({ id }) => id !== own.id)
   return [
     ...ownFindings(facts),
+    ...membersWithoutFiles.map(dataGoneFinding),
     ...otherMembers
       .filter(({ report }) => report?.ahead)
       .map((member) => memberAheadOfLeaderFinding(facts, member, leader)),

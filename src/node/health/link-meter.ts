@@ -43,7 +43,7 @@ type Link = {
 }
 
 /** A link is slow if its round trips take this many milliseconds, which distance alone does not explain. */
-const slowRoundTripMs = 400
+export const slowRoundTripMs = 400
 
 const maxUnansweredProbes = 64
 
@@ -104,12 +104,14 @@ export class LinkMeter {
     }
   }
 
-  /** The wait for a link that has been slow for three seconds or more; undefined for any other link. */
-  sustainedWait(peer: MemberId): LinkWait | undefined {
+  /** The wait for a link that is slow now, and was in `sampleCount` recent samples: by default three seconds. */
+  sustainedWait(
+    peer: MemberId,
+    sampleCount: number = samplesForSustainedSlowness.needed,
+  ): LinkWait | undefined {
     const samples = this.#links.get(peer)?.samples ?? []
     const slowSamples = samples.filter(({ ms }) => ms >= slowRoundTripMs)
-    if (slowSamples.length < samplesForSustainedSlowness.needed || slowSamples.at(-1) !== samples.at(-1))
-      return undefined
+    if (slowSamples.length < sampleCount || slowSamples.at(-1) !== samples.at(-1)) return undefined
     const latestSamples = slowSamples.slice(-samplesForRate)
     return {
       ms: Math.min(...latestSamples.map(({ ms }) => ms)),

@@ -12,7 +12,7 @@ import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { DiskWait, DiskWriteKind } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { DiskReport, LinkReport, StatusMessage } from '../transport.ts'
-import { LinkMeter } from './link-meter.ts'
+import { LinkMeter, slowRoundTripMs } from './link-meter.ts'
 import { LinkTrial, trialBytes, trialRoundMs } from './link-trial.ts'
 
 type SpeedMonitorOptions = NodeContext & { readonly replica: Replica }
@@ -63,6 +63,9 @@ const transferRetryMs = 5000
  */
 const leadershipReturnTimes = { rememberMs: 600_000, delayMs: 60_000 } as const
 
+/** A leader asks for a trial early, so that the result is there when its links have stayed slow. */
+const slowSamplesBeforeTrial = 2
+
 /** A voter counts as keeping up with the log if it lags behind this node by at most this many ticks. */
 const maxLagTicks = 4
 
@@ -108,6 +111,11 @@ export class SpeedMonitor implements PeerDisks {
     return [`the disk has not answered a write of the state for ${hungWriteMs / 1000} s`]
   }
 
+  /** Whether this node's disk or links are much slower than those of another voter. */
+  get hasSymptom(): boolean {
+    return this.#slowness !== undefined
+  }
+
   /** The alarms for an operator, in addition to `livenessFailures`. */
   get alarms(): readonly string[] {
     return this.#slowness === undefined || this.livenessFailures.length > 0
@@ -121,7 +129,7 @@ export class SpeedMonitor implements PeerDisks {
       role === 'leader' ? this.#otherVoters.flatMap((peer) => this.linkMeter.reportedMs(peer) ?? []) : []
     // The leader is a part of the majority itself.
     const majorityMs = roundTrips.sort((a, b) => a - b)[majority(log.voters.length) - 2]
-    const wait = this.#waitForMajority()
+    const wait = this.#waitForMajority(slowSamplesBeforeTrial)
     const trial = this.linkTrial.result
     return {
       isSlow: this.#hasSlowLinks,
@@ -195,12 +203,12 @@ export class SpeedMonitor implements PeerDisks {
    * Defined if every majority includes a voter behind a slow link: the shortest of those waits, and the filler
    * that much better links would carry in one round of a trial.
    */
-  #waitForMajority(): { readonly ms: number; readonly bytes: number } | undefined {
+  #waitForMajority(sampleCount?: number): { readonly ms: number; readonly bytes: number } | undefined {
     const { self, replica } = this.#options
     const { leader = self, log } = replica.raft
     // Go on while there is no leader, because slow links may cost a leader its quorum again and again.
     if (leader !== self) return undefined
-    const waits = this.#otherVoters.flatMap((peer) => this.linkMeter.sustainedWait(peer) ?? [])
+    const waits = this.#otherVoters.flatMap((peer) => this.linkMeter.sustainedWait(peer, sampleCount) ?? [])
     if (waits.length === 0 || log.voters.length - waits.length >= majority(log.voters.length))
       return undefined
     const rate = Math.max(...waits.map(({ bytesPerSecond }) => bytesPerSecond))
@@ -231,8 +239,8 @@ export class SpeedMonitor implements PeerDisks {
     const { leader, log } = replica.raft
     if (leader === undefined || !log.voters.includes(self)) return undefined
     const ms = this.linkMeter.sustainedWait(leader)?.ms
-    const majorityMs = status(leader)?.links?.majorityMs
-    if (ms === undefined || majorityMs === undefined || majorityMs * minSpeedRatio > ms) return undefined
+    const majorityMs = status(leader)?.links?.majorityMs ?? Number.POSITIVE_INFINITY
+    if (ms === undefined || majorityMs >= slowRoundTripMs || majorityMs * minSpeedRatio > ms) return undefined
     return { part: 'links', ms, isStalled: false, fasterVoters: [] }
   }
 

@@ -12,6 +12,7 @@ import { classifyLevelError, failureOf, type StateFailure } from '../../store/en
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { NodeContext } from '../context.ts'
 import type { ClusterView } from '../health/cluster-view.ts'
+import type { DeletionDetector } from '../health/deletion-detector.ts'
 import type { SpaceMonitor } from '../health/space-monitor.ts'
 import type { Members } from '../members/members.ts'
 import { logEvents } from '../model/log-events.ts'
@@ -34,6 +35,7 @@ type StateSupervisorOptions = NodeContext & {
   readonly members: Members
   readonly clusterView: ClusterView
   readonly spaceMonitor: SpaceMonitor
+  readonly deletionDetector: DeletionDetector
   /** Called with the state that may be served, or with undefined while the state is lost or being checked. */
   readonly onServableStateChange: (machine: StateMachine | undefined) => void
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
@@ -253,13 +255,16 @@ export class StateSupervisor {
     this.#sender.tick()
     this.#repair.tick()
     const logAndState = this.#options.storage.logAndState
-    if (logAndState === undefined || this.#options.replica.status.isStateLost) return
+    if (logAndState === undefined || this.#options.replica.status.isStateLost) {
+      void this.#options.deletionDetector.check()
+      return
+    }
     const { machine } = logAndState
     // Do not compact the log while the state is being checked, because the state may have to be replayed from
     // the log.
     if (this.#notServingReason === undefined) this.#compactLog()
     if (this.#options.storage.quarantine.keepsCorruptState) this.#removeQuarantineAfterReplay(machine)
-    if (this.#options.clock.monotonic() >= this.#nextValueFileCheckAt) void this.#restoreValueFiles()
+    if (this.#options.clock.monotonic() >= this.#nextValueFileCheckAt) void this.#checkFiles()
     this.#divergence.compare(machine)
     this.#scrubber.tick(machine)
   }
@@ -278,9 +283,11 @@ export class StateSupervisor {
     void storage.quarantine.removeCorruptState()
   }
 
-  async #restoreValueFiles(): Promise<void> {
-    const { storage, clock } = this.#options
+  async #checkFiles(): Promise<void> {
+    const { storage, clock, deletionDetector } = this.#options
     this.#nextValueFileCheckAt = Infinity
+    // This comes first, because a missing directory would fail the state before its last changes are written.
+    if ((await deletionDetector.check()) || this.#isStopped) return
     const wereFilesRestored = await storage.restoreValueFiles()
     this.#valueFileAlarm = wereFilesRestored
       ? undefined

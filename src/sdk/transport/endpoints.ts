@@ -9,7 +9,7 @@ import { NearestNodes } from './nearest.ts'
 
 /**
  * How long the client asks an endpoint only after all the others. The penalty begins when the endpoint
- * refuses a request, fails to respond, or announces that it is stopping.
+ * refuses a request, fails to respond, or announces that it is stopping or slow.
  */
 const failedEndpointPenaltyMs = 5000
 
@@ -77,6 +77,8 @@ export class Endpoints {
   readonly #givenAddresses: readonly string[]
   #addresses: readonly string[]
   readonly #penaltyEndByAddress = new Map<string, number>()
+  /** The addresses whose latest response said that their node is slow. */
+  readonly #slowAddresses = new Set<string>()
   #currentIndex: number
   /** For each address, the id of the node that responded there last. */
   readonly #nodeIdByAddress = new Map<string, string>()
@@ -172,6 +174,14 @@ export class Endpoints {
     this.#findLeaderAddress()
   }
 
+  /** Records whether a response has said that its node is slow. The client then moves to another endpoint. */
+  recordSlowness(address: string, isSlow: boolean): void {
+    if (isSlow) {
+      this.#slowAddresses.add(address)
+      this.penalise(address, performance.now())
+    } else this.#slowAddresses.delete(address)
+  }
+
   /** Whether the latest response at this address came from the leader. */
   isLeaderAt(address: string): boolean {
     return address === this.#leaderAddress
@@ -207,7 +217,7 @@ export class Endpoints {
     this.#discoveredReplicas = replicaAddresses.filter((address) => !this.#givenAddresses.includes(address))
     const currentAddress = this.#addresses[this.#currentIndex]
     this.#addresses = [...new Set([...addressesOf(members), ...this.#givenAddresses])]
-    for (const mapByAddress of [this.#penaltyEndByAddress, this.#nodeIdByAddress]) {
+    for (const mapByAddress of [this.#penaltyEndByAddress, this.#slowAddresses, this.#nodeIdByAddress]) {
       for (const address of mapByAddress.keys())
         if (!this.#addresses.includes(address)) mapByAddress.delete(address)
     }
@@ -225,7 +235,7 @@ export class Endpoints {
    * current endpoint, because the replica may be far away.
    */
   recordSuccess(address: string): void {
-    if (this.#penaltyEndByAddress.size === 0) return
+    if (this.#penaltyEndByAddress.size === 0 || this.#slowAddresses.has(address)) return
     this.#penaltyEndByAddress.delete(address)
     const currentAddress = this.#addresses[this.#currentIndex] ?? ''
     if (this.#penaltyEndByAddress.has(currentAddress) && !this.#discoveredReplicas.includes(address))
@@ -234,7 +244,7 @@ export class Endpoints {
 
   /**
    * Moves an endpoint to the end of the order for `failedEndpointPenaltyMs`, because it has refused, has not
-   * responded, or is about to stop.
+   * responded, is slow, or is about to stop.
    */
   penalise(address: string, now: number): void {
     this.#penaltyEndByAddress.set(address, now + failedEndpointPenaltyMs)

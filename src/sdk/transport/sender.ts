@@ -89,6 +89,7 @@ export class Sender {
       return this.send(endpoint, request, options)
     const leaderId = response.headers.get(fieldNames.leader)
     this.#endpoints.recordNode(endpoint, response.headers.get(fieldNames.node), leaderId)
+    this.#endpoints.recordSlowness(endpoint, response.headers.get(fieldNames.slow) === 'true')
     if (leaderId !== null) this.#findLeader(leaderId)
     return {
       isNodeDraining: response.headers.get(fieldNames.draining) === 'true',

@@ -132,6 +132,28 @@ export class StateCopies {
     }
   }
 
+  /**
+   * Streams a backup of a state whose directory is gone, and to which nothing is applied any more. It needs no
+   * checkpoint, and also reads a state that has failed. It rejects if a needed file is not open.
+   */
+  async *backupFromOpenFiles(): AsyncGenerator<Uint8Array, void> {
+    await this.#flushToDatabase().catch(
+      () => 'the state reports its failure, and its earlier batches are intact',
+    )
+    const isLocked = Promise.withResolvers<void>()
+    const isRead = Promise.withResolvers<void>()
+    void this.#database.lock.read(() => {
+      isLocked.resolve()
+      return isRead.promise
+    })
+    try {
+      await isLocked.promise
+      yield* backupOf({ rows: this.#database, clock: this.#clock, guardRead: (read) => read() })
+    } finally {
+      isRead.resolve()
+    }
+  }
+
   /** Pins a checkpoint of the rows in LevelDB. The caller must close it. */
   #acquireCheckpoint(): Promise<PinnedRows> {
     return this.#openIfUsable(() => this.#checkpoints.pin())

@@ -604,6 +604,11 @@ export class Wal {
     )
   }
 
+  /** The path of the segment that gets the next append. */
+  get currentFile(): string {
+    return segmentPath(this.#options.directory, this.#writer.address.segment)
+  }
+
   counters(): WalCounters {
     return {
       syncs: this.#syncCount,

@@ -79,7 +79,8 @@ describe('a member with slow links (rule 14)', () => {
       expect(await write(15_000, load)).toBeLessThan(12_000)
       expect(await cluster.leader()).not.toBe(leader)
       expect(newTerms()).toBeLessThanOrEqual(2)
-      expect(findings(follower)).toEqual([`links-slow ${leader}`])
+      // A follower sends little, so a thin way out no longer slows it.
+      expect(findings(follower)).toEqual(direction === 'out' ? [] : [`links-slow ${leader}`])
     }, nodes),
   )
 
@@ -114,6 +115,11 @@ describe('a member with slow links (rule 14)', () => {
       throttle([follower], 30_000)
       expect(await write(6000, { at: [leader] })).toBe(0)
       expect(findings(leader)).toEqual([`links-slow ${follower}`])
+      const signs = [follower, leader].map((id) => [
+        cluster.node(id).isSlow,
+        cluster.node(id).metrics().areLinksSlow,
+      ])
+      expect(signs.flat()).toEqual([true, true, false, false])
       const transfer = cluster
         .node(leader)
         .transferLeadership(follower, { deadline: performance.now() + 1500 })

@@ -217,6 +217,8 @@ const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
     members: fc.array(member, { minLength: 1, maxLength: 5 }),
   }),
   fc.record({ type: fc.constant('transferLeadership' as const), to: fc.constantFrom('n1', 'eu-west_2') }),
+  fc.record({ type: fc.constant('linkProbe' as const), id: uint53, filler: fc.string() }),
+  fc.record({ type: fc.constant('linkAnswer' as const), id: uint53, isTrial: fc.boolean() }),
 )
 
 const founding: EncodedBootstrapRecord = {
@@ -503,7 +505,7 @@ describe('messages between members', () => {
     await fc.assert(
       fc.property(peerMessage, (message) => {
         const isBulk =
-          ['forward', 'traced'].includes(message.type) ||
+          ['forward', 'traced', 'linkProbe', 'linkAnswer'].includes(message.type) ||
           (message.type === 'raft' && message.message.type === 'append')
         expect(laneOf(message)).toBe(isBulk ? 'bulk' : 'control')
       }),

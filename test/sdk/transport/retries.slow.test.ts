@@ -383,16 +383,19 @@ describe('the choice of endpoint', () => {
     expect(others.flatMap((server) => server.seen)).toHaveLength(0)
   })
 
-  it('uses the response of a node that is shutting down, and sends the next request to another node', async () => {
-    const { store, api, first, others } = await fakeCluster(2)
-    await store.set('k', 'u')
-    first.draining = true
-    await store.set('k', 'v')
-    await store.set('k', 'w')
-    await store.set('k', 'x')
-    expect(api.revision).toBe(4)
-    expect([puts(first), puts(...others)]).toEqual([2, 2])
-  })
+  it.each(['draining', 'slow'] as const)(
+    'uses the response of a %s node, and then asks another node',
+    async (state) => {
+      const { store, api, first, others } = await fakeCluster(2)
+      await store.set('k', 'u')
+      first[state] = true
+      await store.set('k', 'v')
+      await store.set('k', 'w')
+      await store.set('k', 'x')
+      expect(api.revision).toBe(4)
+      expect([puts(first), puts(...others)]).toEqual([2, 2])
+    },
+  )
 
   it('sends a write again after every endpoint has refused it once', async () => {
     const { store, first, others } = await fakeCluster(2)

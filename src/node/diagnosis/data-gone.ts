@@ -1,0 +1,35 @@
+// The finding for a member whose files were deleted while it runs.
+
+import { shellWord } from '../../protocol/shell-word.ts'
+import type { NodeFacts } from './facts.ts'
+import type { SafeFinding } from './safe-finding.ts'
+import { checkStep } from './steps.ts'
+
+export const dataGoneAlarm = 'its files are gone: do not stop it before its data is saved'
+
+export function dataGoneFinding({ id, http }: NodeFacts): SafeFinding {
+  return {
+    problem: 'data-gone',
+    members: [id],
+    summary: `The files of ${id} were deleted or moved while it runs, so it acknowledges nothing more.`,
+    dataAtRisk: `Deleted data ends with the process of ${id}, which may have the last copy.`,
+    steps: [
+      checkStep(
+        [id],
+        `Do not stop ${id} yet. Save its data on another disk.`,
+        `trivet backup ${id}.backup --consistency stale --endpoint ${shellWord(http)}`,
+      ),
+      checkStep([id], `If its data directory was only moved, move it back, and then restart ${id}.`),
+    ],
+    ifLost: {
+      members: [id],
+      condition: `the files of ${id} are deleted, and you have the backup or the other members serve`,
+      steps: [
+        checkStep(
+          [id],
+          `Restart ${id}, and follow its status. If no member has its files, start them all empty, and run trivet restore with the backup of the highest revision.`,
+        ),
+      ],
+    },
+  }
+}
