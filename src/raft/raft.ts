@@ -434,6 +434,16 @@ export class Raft {
     return true
   }
 
+  /**
+   * Campaigns as if the leader had asked for it. Call this only if a majority of the voters reports that the
+   * leader is too slow (rules 11 and 14). Returns false if this replica cannot campaign.
+   */
+  takeOver(): boolean {
+    if (this.role !== 'follower' || !this.#mayCampaign()) return false
+    this.#campaign(true)
+    return true
+  }
+
   /** Stops leading or following. Call this before the replica falls silent for good. */
   forgetLeader(): void {
     this.#becomeFollower(this.term, undefined)

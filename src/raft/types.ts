@@ -119,8 +119,8 @@ export type MessageBody =
    */
   | { readonly type: 'preVote'; readonly lastIndex: number; readonly lastTerm: number }
   /**
-   * Requests a vote in `term`. `transfer` is true if the leader itself asked for this election, so the
-   * receiver may vote although it has a live leader.
+   * Requests a vote in `term`. `transfer` is true if the leader asked for this election, or a majority finds
+   * it too slow (rule 14). The receiver may then vote although it has a live leader.
    */
   | {
       readonly type: 'requestVote'

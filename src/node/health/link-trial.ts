@@ -7,7 +7,9 @@
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
+import { minSpeedRatio } from '../replica/disk-meter.ts'
 import type { LinkReport } from '../transport.ts'
+import type { LinkWait } from './link-meter.ts'
 
 type LinkTrialOptions = Pick<NodeContext, 'self' | 'clock' | 'status'> & {
   readonly transport: Pick<NodeContext['transport'], 'send'>
@@ -20,7 +22,7 @@ type LinkTrialOptions = Pick<NodeContext, 'self' | 'clock' | 'status'> & {
 export const trialBytes = { min: 64 * 1024, max: 8 * 1024 * 1024 } as const
 
 /** The time from one round to the next, within which a majority must answer. */
-export const trialRoundMs = 500
+const trialRoundMs = 500
 
 /** A trial has several rounds, because a rate limiter lets the first burst pass. */
 const roundCount = 4
@@ -29,6 +31,22 @@ const roundCount = 4
 const pauseMs = { min: 2000, max: 60_000 } as const
 
 const resultTtlMs = 5000
+
+/** A trial begins early, so that its result is there when the links have stayed slow. */
+export const slowSamplesBeforeTrial = 2
+
+export type TrialRequest = { readonly leader: MemberId; readonly bytes: number }
+
+/** The filler that much better links than these carry in one round. */
+export function trialBytesFor({ bytesPerSecond }: LinkWait): number {
+  return Math.max(trialBytes.min, Math.ceil((minSpeedRatio * bytesPerSecond * trialRoundMs) / 1000))
+}
+
+/** Whether a trial has shown much better links than those with this wait. */
+export function beats(trial: LinkReport['trial'], wait: LinkWait): boolean {
+  // Accept less filler than a new trial would have, because the rate varies during a trial.
+  return trial !== undefined && trial.ms * minSpeedRatio <= wait.ms && trial.bytes >= trialBytesFor(wait) / 2
+}
 
 type RunningTrial = {
   readonly bytes: number
@@ -58,10 +76,10 @@ export class LinkTrial {
   }
 
   /** Call this every `trialRoundMs`. */
-  tick(voters: readonly MemberId[]): void {
+  tick(voters: readonly MemberId[], ownRequest: TrialRequest | undefined): void {
     const trial = this.#trial
     this.#trial = undefined
-    if (trial === undefined) this.#beginIfAsked(voters)
+    if (trial === undefined) this.#beginIfAsked(voters, ownRequest)
     else if (trial.answered.size >= trial.neededAnswers) this.#beginRound(trial, trial.answered)
   }
 
@@ -77,9 +95,9 @@ export class LinkTrial {
       this.#passed = { result: { bytes: trial.bytes, ms: trial.slowestRoundMs }, at: now }
   }
 
-  #beginIfAsked(voters: readonly MemberId[]): void {
+  #beginIfAsked(voters: readonly MemberId[], ownRequest: TrialRequest | undefined): void {
     const { self, clock, status } = this.#options
-    const asker = voters.find((peer) => status(peer)?.links?.trialBytes !== undefined)
+    const asker = ownRequest?.leader ?? voters.find((peer) => status(peer)?.links?.trialBytes !== undefined)
     if (asker === undefined || !voters.includes(self)) return
     const peers = voters.filter((peer) => peer !== asker && status(peer)?.links !== undefined)
     const neededAnswers = majority(voters.length) - 1
@@ -92,7 +110,10 @@ export class LinkTrial {
       at: now,
       pauseMs: isRepeat ? Math.min(2 * last.pauseMs, pauseMs.max) : pauseMs.min,
     }
-    const bytes = Math.min(status(asker)?.links?.trialBytes ?? 0, trialBytes.max)
+    const bytes = Math.min(
+      Math.max(ownRequest?.bytes ?? 0, status(asker)?.links?.trialBytes ?? 0),
+      trialBytes.max,
+    )
     this.#beginRound({ bytes, neededAnswers, round: 0, slowestRoundMs: 0 }, peers)
   }
 

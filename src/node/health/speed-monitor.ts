@@ -9,11 +9,12 @@ import type { MemberId, PeerDisks } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
-import type { DiskWait, DiskWriteKind } from '../replica/disk-meter.ts'
+import { type DiskWait, type DiskWriteKind, minSpeedRatio } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { DiskReport, LinkReport, StatusMessage } from '../transport.ts'
-import { LinkMeter, slowRoundTripMs } from './link-meter.ts'
-import { LinkTrial, trialBytes, trialRoundMs } from './link-trial.ts'
+import { LinkMeter, type LinkWait, slowRoundTripMs } from './link-meter.ts'
+import { beats, LinkTrial, slowSamplesBeforeTrial, trialBytes, trialBytesFor } from './link-trial.ts'
+import { Takeover } from './takeover.ts'
 
 type SpeedMonitorOptions = NodeContext & { readonly replica: Replica }
 
@@ -30,9 +31,6 @@ type Symptom = {
   readonly isStalled: boolean
   readonly fasterVoters: readonly MemberId[]
 }
-
-/** One member counts as much faster than another if it does the same work this many times as fast. */
-const minSpeedRatio = 4
 
 /**
  * A disk counts as slow only if its writes take at least this many milliseconds. The limit for LevelDB
@@ -63,9 +61,6 @@ const transferRetryMs = 5000
  */
 const leadershipReturnTimes = { rememberMs: 600_000, delayMs: 60_000 } as const
 
-/** A leader asks for a trial early, so that the result is there when its links have stayed slow. */
-const slowSamplesBeforeTrial = 2
-
 /** A voter counts as keeping up with the log if it lags behind this node by at most this many ticks. */
 const maxLagTicks = 4
 
@@ -83,6 +78,7 @@ export function isSlowMember({ disk, links, alarms }: StatusMessage): boolean {
 export class SpeedMonitor implements PeerDisks {
   readonly linkMeter: LinkMeter
   readonly linkTrial: LinkTrial
+  readonly #takeover: Takeover
   readonly #options: SpeedMonitorOptions
   /** The current symptom, and since when this node has led with one. */
   #slowness: { readonly symptom: Symptom; readonly since: number } | undefined
@@ -98,6 +94,7 @@ export class SpeedMonitor implements PeerDisks {
     this.#options = options
     this.linkMeter = new LinkMeter({ ...options, countedTickTimeMs: () => options.replica.countedTickTimeMs })
     this.linkTrial = new LinkTrial(options)
+    this.#takeover = new Takeover({ ...options, linkMeter: this.linkMeter, linkTrial: this.linkTrial })
   }
 
   /**
@@ -129,12 +126,14 @@ export class SpeedMonitor implements PeerDisks {
       role === 'leader' ? this.#otherVoters.flatMap((peer) => this.linkMeter.reportedMs(peer) ?? []) : []
     // The leader is a part of the majority itself.
     const majorityMs = roundTrips.sort((a, b) => a - b)[majority(log.voters.length) - 2]
-    const wait = this.#waitForMajority(slowSamplesBeforeTrial)
+    const wait = this.#waitForFollowers(slowSamplesBeforeTrial)
+    const { waitForLeader } = this.#takeover
     const trial = this.linkTrial.result
     return {
       isSlow: this.#hasSlowLinks,
       ...(majorityMs !== undefined && { majorityMs }),
-      ...(wait && { trialBytes: wait.bytes }),
+      ...(wait && { trialBytes: trialBytesFor(wait) }),
+      ...(waitForLeader && { leaderMs: Math.floor(waitForLeader.ms) }),
       ...(trial && { trial }),
     }
   }
@@ -173,7 +172,8 @@ export class SpeedMonitor implements PeerDisks {
       -maxLagTicks,
     )
     this.linkMeter.sample(this.#otherVoters)
-    this.linkTrial.tick(replica.raft.log.voters)
+    this.linkTrial.tick(replica.raft.log.voters, this.#takeover.trialRequest)
+    this.#takeover.tick({ mayLead: !this.diskReport.isSick })
     const now = clock.monotonic()
     const isLeader = replica.raft.role === 'leader'
     const symptom = this.#diskSymptom() ?? this.#leaderLinkSymptom() ?? this.#followerLinkSymptom()
@@ -200,33 +200,30 @@ export class SpeedMonitor implements PeerDisks {
   // ── links ────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Defined if every majority includes a voter behind a slow link: the shortest of those waits, and the filler
-   * that much better links would carry in one round of a trial.
+   * A leader's shortest wait and highest rate among its slow links, if those are at least two, and half of its
+   * links. The cause may still be at their other ends, but then no follower passes a trial.
    */
-  #waitForMajority(sampleCount?: number): { readonly ms: number; readonly bytes: number } | undefined {
+  #waitForFollowers(sampleCount?: number): LinkWait | undefined {
     const { self, replica } = this.#options
     const { leader = self, log } = replica.raft
     // Go on while there is no leader, because slow links may cost a leader its quorum again and again.
     if (leader !== self) return undefined
     const waits = this.#otherVoters.flatMap((peer) => this.linkMeter.sustainedWait(peer, sampleCount) ?? [])
-    if (waits.length === 0 || log.voters.length - waits.length >= majority(log.voters.length))
-      return undefined
-    const rate = Math.max(...waits.map(({ bytesPerSecond }) => bytesPerSecond))
-    const bytes = Math.max(trialBytes.min, Math.ceil((minSpeedRatio * rate * trialRoundMs) / 1000))
-    return bytes > trialBytes.max ? undefined : { ms: Math.min(...waits.map(({ ms }) => ms)), bytes }
+    if (waits.length < Math.max(2, (log.voters.length - 1) / 2)) return undefined
+    const wait = {
+      ms: Math.min(...waits.map(({ ms }) => ms)),
+      bytesPerSecond: Math.max(...waits.map(({ bytesPerSecond }) => bytesPerSecond)),
+    }
+    return trialBytesFor(wait) > trialBytes.max ? undefined : wait
   }
 
   #leaderLinkSymptom(): Symptom | undefined {
     const { status, replica } = this.#options
-    const wait = this.#waitForMajority()
+    const wait = this.#waitForFollowers()
     if (wait === undefined) return undefined
     const matchIndexOf = (peer: MemberId) => replica.raft.progress?.get(peer)?.matchIndex ?? 0
     const fasterVoters = this.#otherVoters
-      .filter((peer) => {
-        const trial = status(peer)?.links?.trial
-        // Accept less filler than this node would ask for now, because its rate varies during a trial.
-        return trial !== undefined && trial.ms * minSpeedRatio <= wait.ms && trial.bytes >= wait.bytes / 2
-      })
+      .filter((peer) => beats(status(peer)?.links?.trial, wait))
       .sort((a, b) => matchIndexOf(b) - matchIndexOf(a))
     // The alarm lasts through the pauses between trials.
     const isSlow = fasterVoters.length > 0 || this.#hasSlowLinks
@@ -238,6 +235,8 @@ export class SpeedMonitor implements PeerDisks {
     const { self, status, replica } = this.#options
     const { leader, log } = replica.raft
     if (leader === undefined || !log.voters.includes(self)) return undefined
+    // If a majority waits, the leader is the cause, and its last report may be from before that.
+    if (this.#takeover.trialRequest !== undefined) return undefined
     const ms = this.linkMeter.sustainedWait(leader)?.ms
     const majorityMs = status(leader)?.links?.majorityMs ?? Number.POSITIVE_INFINITY
     if (ms === undefined || majorityMs >= slowRoundTripMs || majorityMs * minSpeedRatio > ms) return undefined

@@ -107,6 +107,8 @@ const linkReport = closedObject({
   majorityMs: Type.Optional(uint53),
   /** From a leader that waits for its links: asks the other voters for a trial with this much filler. */
   trialBytes: Type.Optional(uint53),
+  /** From a follower whose link to the leader is thin: a lower bound of its round trips, in milliseconds. */
+  leaderMs: Type.Optional(uint53),
   /** The trial that the sender has just passed: the filler of each round, and the time of the slowest round. */
   trial: Type.Optional(closedObject({ bytes: uint53, ms: uint53 })),
 })

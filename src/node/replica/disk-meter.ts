@@ -31,6 +31,9 @@ export type DiskWait = { readonly ms: number; readonly unitMs: number }
 /** The mean duration of the writes that finished between two calls of `sample`. */
 type WriteDurationSample = DiskWait & { readonly realTimeMs: number; readonly at: number }
 
+/** One member counts as much faster than another if it does the same work this many times as fast. */
+export const minSpeedRatio = 4
+
 const noWait: DiskWait = { ms: 0, unitMs: 0 }
 
 /**

@@ -84,6 +84,15 @@ describe('a member with slow links (rule 14)', () => {
     }, nodes),
   )
 
+  it('is replaced by its followers if its own messages come too late for a handover', () =>
+    play(async ({ cluster, leader, slowDown, write }) => {
+      const writing = write(14_000, { bytes: 10 })
+      // The delay grows in small steps, so that no election timeout ends.
+      for (let ms = 150; ms < 15_000; ms += 150, await delay(100)) slowDown([leader], ms)
+      expect(await writing).toBeLessThan(8000)
+      expect(await cluster.leader()).not.toBe(leader)
+    }))
+
   it('gives up the leadership if it alone is very distant', () =>
     play(async ({ leader, slowDown, write, newTerms }) => {
       slowDown([leader], 300)
@@ -143,6 +152,14 @@ describe('the leader stays (rule 14)', () => {
       expect([newTerms(), findings(leader)]).toEqual([0, []])
     }),
   )
+
+  it('if two of four followers have thin links', () =>
+    play(async ({ leader, others, throttle, write, newTerms, findings }) => {
+      const slow = others.slice(0, 2)
+      throttle(slow, 30_000)
+      expect(await write(10_000, { at: [leader] })).toBe(0)
+      expect([newTerms(), findings(leader)]).toEqual([0, slow.map((id) => `links-slow ${id}`)])
+    }, 5))
 
   it('if all members are equally distant', () =>
     play(async ({ cluster, leader, slowDown, write, newTerms, findings }) => {
