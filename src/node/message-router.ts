@@ -311,7 +311,8 @@ export class MessageRouter {
         supervisor.onStatus(from, message)
         speedMonitor.onStatus(from, message)
         this.#deps.diagnosis.onStatus(from, message)
-        if (message.leader === this.#deps.own.id) replica.onFollowed(message.term)
+        if (message.leader === this.#deps.own.id)
+          replica.onFollowed(message.term, (peer) => this.#deps.transport.isConnected(peer))
         return
       case 'linkProbe':
         this.#deps.transport.send(from, { type: 'linkAnswer', id: message.id, isTrial: 'filler' in message })

@@ -56,6 +56,12 @@ const timeoutsWithoutProgressBeforeTransfer = 3
  */
 const timeoutFactorAfterTransfer = 10
 
+/**
+ * In its first this many election timeouts, a leader does not step down for a transfer that times out. If all
+ * links are thin, one request would otherwise depose leader after leader.
+ */
+export const timeoutsBeforeStepDown = 4
+
 export type FetchRequest = { readonly member: MemberId; readonly fromIndex: number }
 
 export class Leadership {
@@ -601,6 +607,8 @@ export class Leadership {
    * uncommitted, it can bring no majority up to date, so the fault is not with `wanted`.
    */
   successorAfterTimeout(wanted: MemberId, now: number): MemberId | undefined {
+    const { electedAt, electionTicks } = this.#options
+    if (now - electedAt < timeoutsBeforeStepDown * electionTicks) return undefined
     if (this.#log.commitIndex === this.#log.lastIndex || !this.#canOthersElect(now)) return undefined
     const isHealthy = (peer: MemberId) => !this.#isSlow(peer)
     if (this.bestSuccessor(now, (peer) => peer === wanted && isHealthy(peer)) === undefined) return undefined

@@ -13,6 +13,7 @@ import { Log, type RecoveredLog } from './log.ts'
 import { countsAsMember, isRolledBack } from './log-identity.ts'
 import { Outbox, type OutboxOptions, type SaveAction } from './outbox.ts'
 import type { Progress } from './progress.ts'
+import { majority } from './quorum.ts'
 import type { PendingRead } from './read-rounds.ts'
 import {
   type ApplyAction,
@@ -393,12 +394,13 @@ export class Raft {
    * its queued entries are still arriving over a thin link, and keep the followers from electing a leader. It
    * then ends the term, and returns true (rule 14).
    */
-  onFollowed(term: number): boolean {
+  onFollowed(term: number, isConnected: (peer: MemberId) => boolean): boolean {
     const isLongWithoutLeader =
       this.#leader === undefined && this.#now - this.#leaderKnownAt >= this.#options.electionTicks
     if (term !== this.term || term !== this.#lastLedTerm || !isLongWithoutLeader) return false
     this.#becomeFollower(term + 1, undefined)
-    this.#leaveElectionToOthers()
+    if (this.#otherVoters().filter(isConnected).length >= majority(this.#log.voters.length))
+      this.#leaveElectionToOthers()
     for (const peer of this.#otherVoters()) this.#sendAfterSave(peer, { type: 'heartbeatAnswer', round: 0 })
     return true
   }

@@ -42,14 +42,18 @@ export function trialBytesFor({ bytesPerSecond }: LinkWait): number {
   return Math.max(trialBytes.min, Math.ceil((minSpeedRatio * bytesPerSecond * trialRoundMs) / 1000))
 }
 
-/** Whether a trial has shown much better links than those with this wait. */
-export function beats(trial: LinkReport['trial'], wait: LinkWait): boolean {
+/** Whether a trial has shown much better links than those of this leader. */
+export function beats(trial: LinkReport['trial'], leader: MemberId | undefined, wait: LinkWait): boolean {
   // Accept less filler than a new trial would have, because the rate varies during a trial.
-  return trial !== undefined && trial.ms * minSpeedRatio <= wait.ms && trial.bytes >= trialBytesFor(wait) / 2
+  return (
+    trial !== undefined &&
+    trial.leader === leader &&
+    trial.ms * minSpeedRatio <= wait.ms &&
+    trial.bytes >= trialBytesFor(wait) / 2
+  )
 }
 
-type RunningTrial = {
-  readonly bytes: number
+type RunningTrial = TrialRequest & {
   readonly neededAnswers: number
   readonly round: number
   readonly sentAt: number
@@ -92,7 +96,10 @@ export class LinkTrial {
     if (trial.round < roundCount) return
     this.#trial = undefined
     if (trial.slowestRoundMs <= trialRoundMs)
-      this.#passed = { result: { bytes: trial.bytes, ms: trial.slowestRoundMs }, at: now }
+      this.#passed = {
+        result: { leader: trial.leader, bytes: trial.bytes, ms: trial.slowestRoundMs },
+        at: now,
+      }
   }
 
   #beginIfAsked(voters: readonly MemberId[], ownRequest: TrialRequest | undefined): void {
@@ -114,7 +121,7 @@ export class LinkTrial {
       Math.max(ownRequest?.bytes ?? 0, status(asker)?.links?.trialBytes ?? 0),
       trialBytes.max,
     )
-    this.#beginRound({ bytes, neededAnswers, round: 0, slowestRoundMs: 0 }, peers)
+    this.#beginRound({ leader: asker, bytes, neededAnswers, round: 0, slowestRoundMs: 0 }, peers)
   }
 
   #beginRound(before: Omit<RunningTrial, 'sentAt' | 'answered'>, peers: Iterable<MemberId>): void {

@@ -55,9 +55,8 @@ const transferRetryMs = 5000
 
 /**
  * Keeps leadership from moving back and forth, because a member may be slow only under a leader's load. A
- * member that was slow while it led is remembered for `rememberMs`, and as long as this node leads slowly.
- * Leadership returns to that member only after the current leader has been slow for `delayMs`, and never from
- * a leader that is remembered itself.
+ * member that was slow while it led is remembered for `rememberMs`. Meanwhile leadership returns to it only
+ * after the current leader has been slow for `delayMs`, which doubles with each handover of that leader.
  */
 const leadershipReturnTimes = { rememberMs: 600_000, delayMs: 60_000 } as const
 
@@ -84,7 +83,8 @@ export class SpeedMonitor implements PeerDisks {
   #slowness: { readonly symptom: Symptom; readonly since: number } | undefined
   #wasSlow = false
   #nextTransferAt = 0
-  #hasBegunTransfer = false
+  /** How often this node has handed over since it last remembered no slow leader. */
+  #handoverCount = 0
   /** This node's applied index at each of the last ticks, oldest first. */
   #recentAppliedIndexes: readonly number[] = []
   /** When each voter was last seen as a slow leader. */
@@ -175,21 +175,25 @@ export class SpeedMonitor implements PeerDisks {
     this.linkTrial.tick(replica.raft.log.voters, this.#takeover.trialRequest)
     this.#takeover.tick({ mayLead: !this.diskReport.isSick })
     const now = clock.monotonic()
+    this.#updateSlowLeaders(now)
     const isLeader = replica.raft.role === 'leader'
     const symptom = this.#diskSymptom() ?? this.#leaderLinkSymptom() ?? this.#followerLinkSymptom()
     this.#slowness = symptom && { symptom, since: (isLeader ? this.#slowness?.since : undefined) ?? now }
     this.#logAlarmChange()
     if (symptom !== undefined && isLeader) this.#transferToFasterVoter(symptom)
-    else this.#forgetSlowLeaders(now)
   }
 
-  #forgetSlowLeaders(now: number): void {
+  #updateSlowLeaders(now: number): void {
     const { self, replica } = this.#options
-    if (this.#hasBegunTransfer && replica.raft.role !== 'leader') this.#ledSlowlyAt.set(self, now)
-    this.#hasBegunTransfer = false
+    if (now < this.#nextTransferAt && replica.raft.role !== 'leader') {
+      this.#nextTransferAt = 0
+      this.#ledSlowlyAt.set(self, now)
+      this.#handoverCount += 1
+    }
     for (const [peer, at] of this.#ledSlowlyAt) {
       if (now - at > leadershipReturnTimes.rememberMs) this.#ledSlowlyAt.delete(peer)
     }
+    if (this.#ledSlowlyAt.size === 0) this.#handoverCount = 0
   }
 
   get #otherVoters(): readonly MemberId[] {
@@ -199,17 +203,15 @@ export class SpeedMonitor implements PeerDisks {
 
   // ── links ────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /**
-   * A leader's shortest wait and highest rate among its slow links, if those are at least two, and half of its
-   * links. The cause may still be at their other ends, but then no follower passes a trial.
-   */
+  /** A leader's shortest wait and highest rate among its slow links, if every majority needs one of them. */
   #waitForFollowers(sampleCount?: number): LinkWait | undefined {
     const { self, replica } = this.#options
     const { leader = self, log } = replica.raft
     // Go on while there is no leader, because slow links may cost a leader its quorum again and again.
     if (leader !== self) return undefined
     const waits = this.#otherVoters.flatMap((peer) => this.linkMeter.sustainedWait(peer, sampleCount) ?? [])
-    if (waits.length < Math.max(2, (log.voters.length - 1) / 2)) return undefined
+    if (waits.length === 0 || log.voters.length - waits.length >= majority(log.voters.length))
+      return undefined
     const wait = {
       ms: Math.min(...waits.map(({ ms }) => ms)),
       bytesPerSecond: Math.max(...waits.map(({ bytesPerSecond }) => bytesPerSecond)),
@@ -223,7 +225,7 @@ export class SpeedMonitor implements PeerDisks {
     if (wait === undefined) return undefined
     const matchIndexOf = (peer: MemberId) => replica.raft.progress?.get(peer)?.matchIndex ?? 0
     const fasterVoters = this.#otherVoters
-      .filter((peer) => beats(status(peer)?.links?.trial, wait))
+      .filter((peer) => beats(status(peer)?.links?.trial, this.#options.self, wait))
       .sort((a, b) => matchIndexOf(b) - matchIndexOf(a))
     // The alarm lasts through the pauses between trials.
     const isSlow = fasterVoters.length > 0 || this.#hasSlowLinks
@@ -363,7 +365,6 @@ export class SpeedMonitor implements PeerDisks {
     const successor = symptom.fasterVoters.find((peer) => this.#canBeSuccessor(peer, symptom))
     if (successor === undefined || !replica.transferLeadership(successor)) return
     this.#nextTransferAt = clock.monotonic() + transferRetryMs
-    this.#hasBegunTransfer = true
     const [event, advantage] =
       symptom.part === 'links'
         ? [logEvents.slowLinksHandover, 'faster links']
@@ -372,7 +373,7 @@ export class SpeedMonitor implements PeerDisks {
   }
 
   #canBeSuccessor(peer: MemberId, { part, isStalled }: Symptom): boolean {
-    const { self, replica, status, clock } = this.#options
+    const { replica, status, clock } = this.#options
     const progress = replica.raft.progress?.get(peer)
     const peerStatus = status(peer)
     if (progress === undefined || progress.isDisconnected || !canServe(peerStatus)) return false
@@ -383,7 +384,7 @@ export class SpeedMonitor implements PeerDisks {
     if (this.isSlow(peer) || peerStatus.freeBytes <= spaceThresholds.clear) return false
     if (!this.#ledSlowlyAt.has(peer)) return true
     const slowForMs = clock.monotonic() - (this.#slowness?.since ?? clock.monotonic())
-    return !this.#ledSlowlyAt.has(self) && slowForMs >= leadershipReturnTimes.delayMs
+    return slowForMs >= leadershipReturnTimes.delayMs * 2 ** this.#handoverCount
   }
 
   #logAlarmChange(): void {

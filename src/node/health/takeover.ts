@@ -64,7 +64,7 @@ export class Takeover {
   tick({ mayLead }: { readonly mayLead: boolean }): void {
     const { self, replica, linkTrial, electionMs, clock, logger } = this.#options
     const wait = this.waitForLeader
-    const isBetter = mayLead && wait !== undefined && beats(linkTrial.result, wait)
+    const isBetter = mayLead && wait !== undefined && beats(linkTrial.result, replica.raft.leader, wait)
     const overdueMs = Math.max(overdue.minMs, overdue.electionTimeouts * electionMs)
     const position = isBetter ? this.#majorityWaiting(overdueMs).indexOf(self) : -1
     this.#dueTicks = position < 0 ? 0 : this.#dueTicks + 1

@@ -1,6 +1,7 @@
 // Transfers leadership: to the member that an operator names, or to any other voter before this node stops.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { timeoutsBeforeStepDown } from '../../raft/leadership.ts'
 import type { Member } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -32,7 +33,8 @@ export class LeadershipTransfer {
    * `deadline-exceeded`, or with the reason of the signal.
    */
   async transferTo(target: Member, replica: Replica, { deadline, signal }: WaitOptions): Promise<void> {
-    const { clock } = this.#context
+    const { clock, electionMs } = this.#context
+    let asked: { readonly term: number; readonly until: number } | undefined
     while (replica.raft.leader !== target.peer) {
       signal?.throwIfAborted()
       if (clock.monotonic() >= deadline) {
@@ -42,7 +44,14 @@ export class LeadershipTransfer {
           `${target.id} did not become the leader before the deadline`,
         )
       }
-      this.#requestTransfer(replica, target)
+      const { leader, term } = replica.raft
+      if (leader !== undefined && term !== asked?.term) {
+        // Ask a later leader only while it would not step down, so that one request deposes at most one leader.
+        const laterLeaderMs = (timeoutsBeforeStepDown * electionMs) / 2
+        asked = { term, until: asked === undefined ? deadline : clock.monotonic() + laterLeaderMs }
+      }
+      if (clock.monotonic() < (asked?.until ?? 0) || this.#hasLeaderCommittedAll(replica))
+        this.#requestTransfer(replica, target)
       await this.waitForStatusChange(Math.min(100, Math.max(1, deadline - clock.monotonic())))
     }
   }
@@ -65,6 +74,12 @@ export class LeadershipTransfer {
     // election.
     while (replica.raft.leader === undefined && clock.monotonic() < deadline)
       await this.waitForStatusChange(20)
+  }
+
+  #hasLeaderCommittedAll({ raft: { leader, log } }: Replica): boolean {
+    if (leader === this.#context.self) return log.commitIndex === log.lastIndex
+    const status = leader === undefined ? undefined : this.#context.status(leader)
+    return status !== undefined && status.commitIndex >= (status.last?.index ?? 0)
   }
 
   #requestTransfer(replica: Replica, target: Member): void {

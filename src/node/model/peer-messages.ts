@@ -109,8 +109,8 @@ const linkReport = closedObject({
   trialBytes: Type.Optional(uint53),
   /** From a follower whose link to the leader is thin: a lower bound of its round trips, in milliseconds. */
   leaderMs: Type.Optional(uint53),
-  /** The trial that the sender has just passed: the filler of each round, and the time of the slowest round. */
-  trial: Type.Optional(closedObject({ bytes: uint53, ms: uint53 })),
+  /** The trial that the sender has just passed without `leader`: a round's filler, and the longest round. */
+  trial: Type.Optional(closedObject({ leader: peerId, bytes: uint53, ms: uint53 })),
 })
 
 /** Asks for a `linkAnswer` at once. Sent only to members whose status has `links`. A trial adds `filler`. */

@@ -102,10 +102,30 @@ describe('a member with slow links (rule 14)', () => {
 
   it('hands over to the voter that an operator names, although that voter lacks entries', () =>
     play(async ({ cluster, leader, others, follower, throttle, write }) => {
+      await delay(4000)
       throttle([leader], 30_000)
       await write(500, { everyMs: 20, at: [leader] })
       await cluster.node(follower).transferLeadership(others[1] ?? '', { deadline: performance.now() + 3000 })
       expect(await cluster.leader()).toBe(others[1])
+    }))
+
+  it('hands over only once if a follower is slow too', () =>
+    play(async ({ leader, follower, others, throttle, write, newTerms }) => {
+      throttle([leader, follower], 20_000)
+      expect(await write(14_000, { at: others.slice(1) })).toBeLessThan(10_000)
+      expect(newTerms()).toBe(1)
+    }, 5))
+
+  it("costs an operator's request at most one leader if all links are thin", () =>
+    play(async ({ cluster, follower, throttle, write, newTerms }) => {
+      throttle(cluster.ids, 60_000)
+      const writing = write(22_000)
+      await delay(8000)
+      const transfer = cluster
+        .node(follower)
+        .transferLeadership(follower, { deadline: performance.now() + 14_000 })
+      await Promise.allSettled([transfer, writing])
+      expect(newTerms()).toBeLessThanOrEqual(3)
     }))
 
   it('is not followed after it has stepped down, although its entries keep arriving', () =>
@@ -190,9 +210,9 @@ describe('the leader stays (rule 14)', () => {
       expect([newTerms(), findings(leader)]).toEqual([0, []])
     }))
 
-  it('after one round, if every member turns slow when it leads', () =>
+  it('ever longer, if every member turns slow when it leads', () =>
     play(async ({ cluster, slowDown, write, newTerms }) => {
-      for (let turn = 0; turn < 70; turn++) {
+      for (let turn = 0; turn < 58; turn++) {
         slowDown(cluster.ids, 0)
         slowDown([await cluster.leader()], 350)
         await write(1, { bytes: 10, everyMs: 3000 })

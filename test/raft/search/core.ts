@@ -37,9 +37,11 @@ export function loadCore(edits: readonly Edit[] = []): Core {
 const ignored = new Set(
   [
     // Any timer may expire at any step, so times do not distinguish states.
-    '$now $leaderKnownAt $leaderHeardAt $electionTimeoutAt $campaignDeferredUntil $ticksSinceHeartbeat $lastProgressTick $matchIndexSum heardAt ticks',
+    '$now $leaderKnownAt $abstainsUntil $leaderHeardAt $electionTimeoutAt $campaignDeferredUntil $ticksSinceHeartbeat $lastProgressTick $matchIndexSum heardAt ticks',
     // Round numbers only grow, so they would turn every heartbeat into a new state.
     '$lastSentRound $lastConfirmedRound $fastestVoters answeredRound',
+    // Only `onFollowed` reads this, which is no input of the search.
+    '$lastLedTerm',
     // These fields never change, or are serialized through another object.
     '$options $parts $log',
   ].flatMap((names) => names.split(' ')),
