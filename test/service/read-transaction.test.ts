@@ -121,6 +121,8 @@ it('in a batch, shares one barrier, and takes the log only behind a write of its
     await batch(fixture, [read, read]),
   )
   expect(executeMany.mock.calls.map(([commands]) => commands.length)).toEqual([1, 3, 2])
+  const deleteInElse = itemOf([[exists('none')], [], [{ op: 'delete', store: 'carts', key: 'k' }]])
+  expect(await batch(fixture, [deleteInElse, read])).toMatchObject({ results: [{}, absent] })
 })
 
 it('in a batch, returns a value that has outgrown its reserved memory', async () => {

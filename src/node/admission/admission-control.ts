@@ -156,9 +156,8 @@ export class AdmissionControl {
   }
 
   #executeSmall(team: string, commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
-    const refusal = this.#floodLimit.refuse(team, options.deadline)
-    if (refusal !== undefined && !commands.some(renewsLock))
-      return Promise.resolve(failAll(commands, refusal))
+    const refusal = commands.some(renewsLock) ? undefined : this.#floodLimit.refuse(team, options.deadline)
+    if (refusal !== undefined) return Promise.resolve(failAll(commands, refusal))
     const proposal = this.#options.propose(commands, options)
     this.#floodLimit.track(team, proposal)
     return proposal

@@ -18,11 +18,16 @@ const guaranteedCalls = 256
 const normalDelayMs = 400
 
 /**
- * Refusals begin only when the delay reaches this fraction of a call's time, so that a burst or a short stall
- * fails no write. They then go on above `normalDelayMs`, until no call was refused for `floodEndsAfterMs`.
+ * Refusals begin only when the delay reaches this fraction of a call's time, so that a burst or a stall that fits
+ * fails no write. At twice the capacity, a new call waits about twice as long as the delay.
  */
-const burstTimeFraction = 1 / 4
-const floodEndsAfterMs = 5000
+const burstTimeFraction = 0.45
+
+/**
+ * A refusal at `minDelayMs` shows a lasting flood, and not just an impatient call. The team is then held to
+ * `normalDelayMs`, until none of its calls was refused for `endsAfterMs`.
+ */
+const lastingFlood = { minDelayMs: 2000, endsAfterMs: 5000 } as const
 
 /** All refusals share one error, because a stack trace would make a refusal cost as much as a write. */
 const floodError = new TrivetError(
@@ -36,7 +41,7 @@ export class FloodLimit {
   readonly #openCallsByTeam = new Map<string, number>()
   /** Calls that have ended without an outcome still count, or clients that give up early could fill the log. */
   readonly #abandonedCalls = new Set<{ readonly team: string; readonly endedAt: number }>()
-  #lastRefusalAt = Number.NEGATIVE_INFINITY
+  readonly #floodEndsAtByTeam = new Map<string, number>()
 
   constructor(options: FloodLimitOptions) {
     this.#options = options
@@ -46,9 +51,12 @@ export class FloodLimit {
   refuse(team: string, deadline: number): TrivetError | undefined {
     if ((this.#openCallsByTeam.get(team) ?? 0) < guaranteedCalls) return undefined
     const now = this.#options.clock.monotonic()
-    const burstMs = now - this.#lastRefusalAt < floodEndsAfterMs ? 0 : burstTimeFraction * (deadline - now)
-    if (this.#options.applyDelayMs() <= Math.max(normalDelayMs, burstMs)) return undefined
-    this.#lastRefusalAt = now
+    const delayMs = this.#options.applyDelayMs()
+    const isFlooding = this.#floodEndsAtByTeam.has(team)
+    if (delayMs <= Math.max(normalDelayMs, isFlooding ? 0 : burstTimeFraction * (deadline - now)))
+      return undefined
+    if (isFlooding || delayMs >= lastingFlood.minDelayMs)
+      this.#floodEndsAtByTeam.set(team, now + lastingFlood.endsAfterMs)
     return floodError
   }
 
@@ -64,6 +72,8 @@ export class FloodLimit {
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
+    for (const [team, endsAt] of this.#floodEndsAtByTeam)
+      if (endsAt <= now) this.#floodEndsAtByTeam.delete(team)
     for (const call of this.#abandonedCalls) {
       if (now - call.endedAt < this.#options.applyDelayMs()) break
       this.#abandonedCalls.delete(call)

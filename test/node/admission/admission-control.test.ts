@@ -3,6 +3,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { AdmissionControl } from '../../../src/node/admission/admission-control.ts'
+import { FloodLimit } from '../../../src/node/admission/flood-limit.ts'
 import type { ApplyProgress } from '../../../src/node/admission/leader-lag.ts'
 import type { CommandResult, WaitOptions } from '../../../src/node/node-api.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
@@ -612,8 +613,8 @@ describe('a flood of small writes', () => {
 
   it.each([
     { calls: 255, delayMs: 9000, deadline: 5000, isAdmitted: true },
-    { calls: 256, delayMs: 1250, deadline: 5000, isAdmitted: true },
-    { calls: 256, delayMs: 1251, deadline: 5000, isAdmitted: false },
+    { calls: 256, delayMs: 2250, deadline: 5000, isAdmitted: true },
+    { calls: 256, delayMs: 2251, deadline: 5000, isAdmitted: false },
     { calls: 256, delayMs: 9000, deadline: 60_000, isAdmitted: true },
     { calls: 256, delayMs: 400, deadline: 100, isAdmitted: true },
   ])(
@@ -624,7 +625,7 @@ describe('a flood of small writes', () => {
   )
 
   it('is held to a short delay, until nothing was refused for 5 s', async () => {
-    const { progress, apply, admits } = flooded(2000, 300)
+    const { progress, apply, admits } = flooded(3000, 300)
     expect(admits()).toBe(false)
     progress.delayMs = 401
     expect(admits()).toBe(false)
@@ -632,8 +633,32 @@ describe('a flood of small writes', () => {
     expect(admits()).toBe(true)
   })
 
+  it('is not held to a short delay because of an impatient call, or of another team', () => {
+    const { progress, admits } = flooded(1000)
+    expect([admits(undefined, { deadline: 1000 }), admits()]).toEqual([false, true])
+    progress.delayMs = 3000
+    for (let n = 0; n <= 256; n++) expect(admits(set('k', '', { token: 'ann' }))).toBe(n < 256)
+    progress.delayMs = 1000
+    expect(admits()).toBe(true)
+  })
+
+  it('gets the room of an applied call back', async () => {
+    const { apply, admits } = flooded(3000)
+    await apply()
+    expect([admits(), admits()]).toEqual([true, false])
+  })
+
+  it('counts a call whose client has hung up until apply has passed it', async () => {
+    const limit = new FloodLimit({ applyDelayMs: () => 3000, clock: { monotonic: () => 0 } })
+    for (let n = 0; n < 256; n++) limit.track('shop', Promise.reject(new Error('hung up')))
+    await nextTurn()
+    expect(limit.refuse('shop', 5000)).toBeDefined()
+    limit.tick(3000)
+    expect(limit.refuse('shop', 5000)).toBeUndefined()
+  })
+
   it('costs no other team a write, and its own team no lease or lock', () => {
-    const { admits } = flooded(2000)
+    const { admits } = flooded(3000)
     const token = tokens.admin.hash
     const touch = (key: string): Command => ({
       type: 'touch',
@@ -644,16 +669,22 @@ describe('a flood of small writes', () => {
       conditions: [],
     })
     const renewal: Command = { type: 'renewLease', token, lease: 'a'.repeat(32) }
-    const commands = [set('k', '', { token: 'ann' }), renewal, touch('job/.lock/1'), touch('job')]
-    expect(commands.map((command) => admits(command))).toEqual([true, true, true, false])
+    const commands = [
+      set('k', '', { token: 'ann' }),
+      renewal,
+      touch('job/.lock/1'),
+      touch('job'),
+      set('job/.lock/2', ''),
+    ]
+    expect(commands.map((command) => admits(command))).toEqual([true, true, true, false, false])
   })
 
   it('gets the room of a call with an unknown outcome back only when apply has passed that call', async () => {
-    const { control, apply, admits } = flooded(2000)
+    const { control, apply, admits } = flooded(3000)
     await apply(0, new TrivetError('outcome-unknown', ''))
-    control.tick(1999)
+    control.tick(2999)
     expect(admits()).toBe(false)
-    control.tick(2000)
+    control.tick(3000)
     expect(admits()).toBe(true)
   })
 })

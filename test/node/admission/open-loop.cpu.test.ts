@@ -77,7 +77,7 @@ it('at twice the capacity, only the excess of plain writes fails, and it has no 
 
 it('a burst of plain writes that fits into their timeout succeeds', () =>
   withCapacity(150, async (cluster) => {
-    const burst = await offer({ perSecond: 600, seconds: 1 }, (n) => put(cluster, `${n}`).then(outcomeOf))
+    const burst = await offer({ perSecond: 300, seconds: 3 }, (n) => put(cluster, `${n}`).then(outcomeOf))
     expect(new Set(burst)).toEqual(new Set(['done']))
   }))
 

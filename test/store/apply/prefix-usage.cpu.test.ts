@@ -239,3 +239,34 @@ it.each(Object.entries(changesOfSavedRows))(
     expect(count).toHaveBeenCalledTimes(name === 'intact' ? 0 : 1)
   },
 )
+
+it('a count that was evicted is not used after a restart (rule 33)', async () => {
+  await using states = new TestStates()
+  const level = await memory()
+  const machine = await states.open(level, {
+    ...options,
+    thresholds: { ...defaultThresholds, prefixUsageBytes: 0 },
+  })
+  const ann = { token: secret('u/ann/ 0') }
+  await machine.run(...setUp, set('u/ann/a', 'v', ann))
+  await machine.state.flush()
+  await machine.run(set('u/bobby/a', 'v', { token: secret('u/bobby/ 0') }))
+  await machine.run(...[...'bcd'].map((key) => set(`u/ann/${key}`, 'v')))
+  await machine.state.close()
+  const restarted = machine.on((await states.open(await level.restart(), options)).state)
+  expect(await restarted.run(set('u/ann/e', 'v', ann))).toMatchObject([{ limit: 4, used: 4 }])
+})
+
+it('a count that stopped early is still incomplete after a restart (rule 33)', async () => {
+  await using states = new TestStates()
+  const level = await memory()
+  const machine = await states.open(level, options)
+  const write = set('u/ann/a', 'v', { token: secret('u/ann/ 0') })
+  const keys = Array.from({ length: 30 }, (_, n) => `u/ann/${n}`)
+  await machine.run(...setUp, ...keys.map((key) => set(key, 'v')))
+  await machine.run(write)
+  await machine.state.close()
+  const restarted = machine.on((await states.open(await level.restart(), options)).state)
+  await restarted.run(...keys.slice(4).map((key) => del(key)))
+  expect(await restarted.run(write)).toMatchObject([{ limit: 4, used: 4 }])
+})
