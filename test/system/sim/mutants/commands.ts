@@ -132,13 +132,23 @@ export const commands: readonly Mutant[] = [
     'if (entry.index > this.#appliedIndex) this.#unappliedBytes -= size',
     withFaults([], { faultPhaseMs: 500, livenessTest: 'more writes than disks take' }),
   ),
-  mutantOf(
-    'leads on where its entries do not get through',
-    'raft/handover.ts',
-    'const forcedSuccessor = leadership.forcedSuccessor(now)',
-    'const forcedSuccessor = undefined',
-    withFaults([], { faultPhaseMs: 500, livenessTest: 'leader on a thin line' }),
-  ),
+  {
+    name: 'leads on where its entries do not get through',
+    edits: [
+      {
+        file: 'raft/handover.ts',
+        find: 'const forcedSuccessor = leadership.forcedSuccessor(now)',
+        replace: 'const forcedSuccessor = undefined',
+      },
+      // The comparison of links would replace this leader too, but not beside nodes of earlier versions.
+      {
+        file: 'node/health/link-meter.ts',
+        find: 'slowRoundTripMs = 400',
+        replace: 'slowRoundTripMs = Infinity',
+      },
+    ],
+    focus: withFaults([], { faultPhaseMs: 500, livenessTest: 'leader on a thin line' }),
+  },
   // ── expiry ─────────────────────────────────────────────────────────────────────────────────────────────────────
   {
     name: 'expires by the clock of whoever leads',
