@@ -329,6 +329,8 @@ const invalidCertificateCodes: ReadonlySet<string> = new Set([
   'HOSTNAME_MISMATCH',
   'INVALID_CA',
   'INVALID_PURPOSE',
+  // Node's code for the refusals that it has no name for, such as a signature with SHA-1.
+  'UNSPECIFIED',
 ])
 
 /**
