@@ -14,7 +14,13 @@ import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
 import { RoleObserver } from './checks/observer.ts'
 import { fetchAllReplicaContents } from './checks/replicas.ts'
 import { excuseInterference, interferencePollMs, UserAccess } from './checks/user-access.ts'
-import { formatMiB, isWriteResult, maxWriteGapMs, type RunFindings, type StepRecord } from './checks/verdict.ts'
+import {
+  formatMiB,
+  isWriteResult,
+  maxWriteGapMs,
+  type RunFindings,
+  type StepRecord,
+} from './checks/verdict.ts'
 import { MemoryAndRepairMonitor } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'

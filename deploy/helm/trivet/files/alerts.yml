@@ -59,7 +59,9 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          { summary: "The links of {{ $labels.instance }} are much slower than the others: check its network." }
+          {
+            summary: "The links of {{ $labels.instance }} are much slower than the others: check its network.",
+          }
       - alert: TrivetRepaired
         # Most repairs happen at a start, before the first scrape. Then the counter shows no increase.
         expr: >-
