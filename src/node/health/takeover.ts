@@ -29,7 +29,7 @@ const maxBytesPerSecond = 256 * 1024
 /** A leader is overdue if round trips take this long, which no pause below the election timeout explains. */
 const overdue = { electionTimeouts: 2, minMs: 2000 } as const
 
-/** A node takes over at most once in this many milliseconds, so that leadership cannot move in circles. */
+/** A node takes over at most once in this many milliseconds, so that leadership cannot circle quickly. */
 const restMs = 600_000
 
 /** The followers campaign this many ticks apart, so that they do not split the vote. */
