@@ -456,8 +456,7 @@ export class RecordChanges {
     if (before?.expires !== undefined) {
       const oldExpiryRow = encodeExpiry(key, before.expires, before.revision)
       const name = rowName(oldExpiryRow.key)
-      // A moved expiry is left to LevelDB like any overwrite, or sessions would cause a compaction in every round.
-      if (after?.expires === undefined) this.deadRows.add(name, name.length + oldExpiryRow.value.length)
+      this.deadRows.add(name, name.length + oldExpiryRow.value.length)
       this.#rowWriter.remove(name, hashRow(oldExpiryRow.key, oldExpiryRow.value))
     }
     if (after?.expires === undefined) return
