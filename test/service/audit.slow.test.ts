@@ -163,6 +163,8 @@ describe('the audit log (rule 35)', () => {
     await eventually(async () =>
       expect((await admin.cluster()).members.every(({ healthy }) => healthy)).toBe(true),
     )
+    // A leader hands over if another disk has room first. A write waits for the end of that transfer.
+    await eventually(async () => expect(await request('PUT', '/v1/stores/default/keys/k')).toBeLessThan(300))
   })
 
   it('records a leader transfer even if its client disconnects, and does not record a refused membership change', async () => {

@@ -11,6 +11,7 @@ import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { classifyLevelError, failureOf } from '../../../src/store/engine/failure.ts'
 import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
+import { SlowReadDetector } from '../../../src/store/engine/slow-read-detector.ts'
 import type { BlockHandle } from '../../../src/store/leveldb/block-cursor.ts'
 import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { blockSize } from '../../../src/store/leveldb/level-records.ts'
@@ -261,6 +262,8 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
    * keys with `getSync` and with `getMany`.
    */
   async function failuresAfter(corrupt: (path: string) => Promise<void>, minBytesForPointReads = 0) {
+    // On a starved machine `getMany` would leave its reads to LevelDB, which verifies no checksum.
+    vi.spyOn(SlowReadDetector.prototype, 'prefersThreadPool', 'get').mockReturnValue(false)
     await fillThreeTables(numbered, minBytesForPointReads)
     const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb')).sort()
     for (const name of tables.slice(0, 2)) await corrupt(join(directory, name))
