@@ -88,9 +88,8 @@ export default defineConfig({
           name: 'unit',
           include: ['test/**/*.test.ts'],
           exclude: Object.keys(stages).map(filesOf),
-          // Only a guard against hangs: on a busy laptop, a test of 3 s can take a minute.
-          testTimeout: 240_000,
-          hookTimeout: 240_000,
+          testTimeout: 60_000,
+          hookTimeout: 60_000,
         },
       },
       ...Object.entries(stages).map(([name, options], at) => ({
