@@ -9,7 +9,8 @@ import { createProcessCluster, defaultThreads } from '../../support/process-clus
 
 const quiet = { log: () => {}, onPhase: () => {}, onClientsStarted: () => {} }
 
-it.concurrent.each([defaultThreads, 0])(
+// One run at a time: two of them starve two cores, and then the clients' calls time out without any fault.
+it.each([defaultThreads, 0])(
   'a short chaos run with kills, pauses and partitions finds no violation and leaves no files, with %d client threads',
   async (threads) => {
     const outcome = await runChaos(
