@@ -1,7 +1,7 @@
-// Runs consecutive simulator seeds as a test. No seed may violate an invariant, and together they must cover
+// Runs consecutive simulator seeds as tests. No seed may violate an invariant, and together they must cover
 // the rare cases.
 
-import { expect } from 'vitest'
+import { afterAll, assert, expect, it } from 'vitest'
 import { unjudged } from '../run.ts'
 import { add, noTotals, runInThreads, seedsFrom, type Totals } from '../seeds.ts'
 
@@ -46,20 +46,37 @@ function uncovered({ counts }: Totals): readonly string[] {
 }
 
 /**
- * Runs seeds from `first` on until they have covered the rare cases. The number of seeds is not fixed,
- * because any change to Trivet changes what a seed does.
+ * Defines tests that run seeds from `first` on until they have covered the rare cases. The number of seeds is
+ * not fixed, because any change to Trivet changes what a seed does.
+ *
+ * Each required seed is a test of its own. A timeout then names the seed that hangs, and does not add up the
+ * time in which fifty seeds waited for an idle core.
  */
-export async function expectSeedsToPass(first: number): Promise<void> {
+export function testSeedsFrom(first: number): void {
   const totals = noTotals()
   // Runs in a worker thread, where Node loads the modules itself. Vitest's loader would turn every use of an
   // import into a call, which is slow.
-  for await (const report of runInThreads(seedsFrom(first, maxSeeds), { threads: 1 })) {
-    add(totals, report)
-    const again = `npm run sim -- --seed ${report.seed} --trace`
-    expect(report.violation, `${report.lastLines.join('\n')}\n${again}`).toBeUndefined()
-    if (totals.runs >= minSeeds && uncovered(totals).length === 0) break
+  const reports = runInThreads(seedsFrom(first, maxSeeds), { threads: 1 })
+  afterAll(() => reports.return(undefined))
+
+  const expectToPassUntil = async (isEnough: () => boolean) => {
+    while (!isEnough()) {
+      const { done, value: report } = await reports.next()
+      assert(!done, 'the thread of the simulator has ended early')
+      add(totals, report)
+      const again = `npm run sim -- --seed ${report.seed} --trace`
+      expect(report.violation, `${report.lastLines.join('\n')}\n${again}`).toBeUndefined()
+    }
   }
-  expect(totals.runs).toBeGreaterThanOrEqual(minSeeds)
-  expect(uncovered(totals)).toEqual([])
-  expect(totals.counts.get(unjudged) ?? 0, unjudged).toBeLessThanOrEqual(totals.runs / 50)
+
+  it.each(seedsFrom(first, minSeeds))(
+    'the cluster violates no invariant under the faults of seed %d',
+    (seed) => expectToPassUntil(() => first + totals.runs > seed),
+  )
+
+  it('these and further seeds cover the rare cases', async () => {
+    await expectToPassUntil(() => totals.runs === maxSeeds || uncovered(totals).length === 0)
+    expect(uncovered(totals)).toEqual([])
+    expect(totals.counts.get(unjudged) ?? 0, unjudged).toBeLessThanOrEqual(totals.runs / 50)
+  })
 }
