@@ -203,8 +203,9 @@ export class ActiveNode {
       },
       needsEveryTick: () => members.needsEveryTick,
       upgradeRefusal: () => upgradeRefusal(this.#options.router.upgrade(this.replica)),
-      peerDisks: {
+      peerSpeeds: {
         isSlow: (peer) => this.speedMonitor.isSlow(peer),
+        isReceiving: (peer) => this.speedMonitor.isReceiving(peer),
         isFaster: (peer) => this.speedMonitor.isFaster(peer),
       },
       heartbeatMs: settings.heartbeatMs,

@@ -5,9 +5,9 @@ import type { Leadership } from './leadership.ts'
 import type { Log } from './log.ts'
 import type { Outbox } from './outbox.ts'
 import type { StateFeed } from './state-feed.ts'
-import type { MemberId, PeerDisks } from './types.ts'
+import type { MemberId, PeerSpeeds } from './types.ts'
 
-type HandoverOptions = { readonly self: MemberId; readonly disks?: PeerDisks | undefined }
+type HandoverOptions = { readonly self: MemberId; readonly speeds?: PeerSpeeds | undefined }
 
 type HandoverDependencies = {
   readonly log: Log
@@ -76,6 +76,6 @@ export class Handover {
 
   #fasterSuccessor(leadership: Leadership, now: number): MemberId | undefined {
     if (!this.#dependencies.outbox.isSaveStalled) return undefined
-    return leadership.bestSuccessor(now, (peer) => this.#options.disks?.isFaster(peer) ?? true)
+    return leadership.bestSuccessor(now, (peer) => this.#options.speeds?.isFaster(peer) ?? true)
   }
 }

@@ -7,7 +7,7 @@ import { identifiedByLogId } from './log-identity.ts'
 import { Progress } from './progress.ts'
 import { majority, reachedByMajority } from './quorum.ts'
 import { type PendingRead, ReadRounds } from './read-rounds.ts'
-import type { Entry, Member, MemberId, Message, MessageBody, PeerDisks } from './types.ts'
+import type { Entry, Member, MemberId, Message, MessageBody, PeerSpeeds } from './types.ts'
 
 export type LeadershipOptions = {
   readonly self: MemberId
@@ -29,7 +29,7 @@ export type LeadershipOptions = {
   readonly windowBytes: number
   /** The maximum number of reads that may wait for confirmation. */
   readonly maxReads: number
-  readonly disks?: PeerDisks | undefined
+  readonly speeds?: PeerSpeeds | undefined
   readonly send: (to: MemberId, body: MessageBody) => void
   /** Responds to a ReadIndex request. An undefined `index` tells the requester to retry. */
   readonly answerRead: (read: PendingRead, index: number | undefined) => void
@@ -50,11 +50,11 @@ type TransferInProgress = {
 const timeoutsWithoutProgressBeforeTransfer = 3
 
 /**
- * A leader that took over through a transfer waits this many times longer than usual before it passes
- * leadership on for lack of progress. Otherwise leadership would circulate endlessly when all network links
- * are slow.
+ * A leader waits this many times longer than usual before it passes leadership on for lack of progress, if it
+ * took over through a transfer, or if its entries are still arriving. Otherwise leadership would circulate
+ * endlessly when all network links are slow.
  */
-const timeoutFactorAfterTransfer = 10
+const patienceFactor = 10
 
 /**
  * In its first this many election timeouts, a leader does not step down for a transfer that times out. If all
@@ -563,7 +563,7 @@ export class Leadership {
   }
 
   #isSlow(peer: MemberId): boolean {
-    return this.#options.disks?.isSlow(peer) ?? false
+    return this.#options.speeds?.isSlow(peer) ?? false
   }
 
   #reachableVoters(now: number): readonly (readonly [MemberId, Progress])[] {
@@ -588,13 +588,15 @@ export class Leadership {
     const timeoutTicks = timeoutsWithoutProgressBeforeTransfer * electionTicks
     if (
       now - this.#lastProgressTick < timeoutTicks ||
-      (isElectedByTransfer && now - leadingSince < timeoutFactorAfterTransfer * timeoutTicks)
+      (isElectedByTransfer && now - leadingSince < patienceFactor * timeoutTicks)
     )
       return undefined
     // Allow more time for an entry that is larger than a normal message.
     const nextEntry = this.#log.slice(this.#log.commitIndex + 1, 1)?.[0]
     const messageCount = nextEntry === undefined ? 1 : Math.max(1, entryBytes(nextEntry) / appendBytes)
-    if (now - this.#lastProgressTick < timeoutTicks * messageCount) return undefined
+    const isArriving = this.#reachableVoters(now).every(([peer]) => this.#options.speeds?.isReceiving(peer))
+    const factor = Math.max(messageCount, isArriving ? patienceFactor : 1)
+    if (now - this.#lastProgressTick < timeoutTicks * factor) return undefined
     if (!this.#canOthersElect(now)) return undefined
     // Choose no successor with a slow disk. The followers' slow disks may be the reason why their logs do not
     // grow, and a transfer to one of them would only make things worse.

@@ -33,7 +33,7 @@ import type {
   MemberId,
   Message,
   MessageBody,
-  PeerDisks,
+  PeerSpeeds,
   ProposalResult,
   RaftStatus,
   Role,
@@ -53,8 +53,8 @@ export type RaftOptions = ElectionOptions &
     /** How many bytes of entries stay cached in memory, for followers that lag slightly. */
     readonly cacheBytes: number
     readonly maxReads: number
-    /** Reports which members have slow disks. If omitted, the disks of all other members count as healthy. */
-    readonly disks?: PeerDisks | undefined
+    /** Reports which members are slow. If omitted, all other members count as healthy. */
+    readonly speeds?: PeerSpeeds | undefined
   }
 
 /**

@@ -259,12 +259,14 @@ export type Action =
     }
 
 /**
- * The caller's knowledge of the other members' disks. It affects only the choice of a successor, never safety
- * (rule 14).
+ * The caller's knowledge of the other members' disks and links. It affects only when and to whom a leader
+ * hands over, never safety (rule 14).
  */
-export type PeerDisks = {
+export type PeerSpeeds = {
   /** Whether the member's disk hangs, or its disk or links are much slower than those of other members. */
   isSlow(peer: MemberId): boolean
+  /** Whether the member reports that a large message is still arriving. */
+  isReceiving(peer: MemberId): boolean
   /**
    * Whether this member's disk is faster, so that a leader whose save has stalled should transfer leadership
    * to it.

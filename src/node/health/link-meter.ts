@@ -35,6 +35,8 @@ type Link = {
   /** The bytes of the bulk lane. Sent bytes count as delivered once a later probe is answered. */
   readonly bytes: { sent: number; delivered: number; received: number }
   hasNewTraffic: boolean
+  /** When a frame last arrived that did not end its message. */
+  partialMessageAt?: number
   /** The unanswered probes, oldest first. */
   probes: readonly Probe[]
   /** The round trip of the last probe that was answered since the last sample. */
@@ -49,6 +51,9 @@ const maxUnansweredProbes = 64
 
 /** A link's rate is the highest of this many samples, because a link that loses packets delivers in bursts. */
 const samplesForRate = 3
+
+/** A large message is still arriving if its frames are less than this many milliseconds apart. */
+const maxFrameGapMs = 2000
 
 const noWait: LinkSample = { ms: 0, realTimeMs: 0, bytesPerSecond: 0 }
 
@@ -73,6 +78,12 @@ export class LinkMeter {
 
   onPartialMessage(peer: MemberId): void {
     this.#count(peer, 'received', maxFrameBytes)
+    this.#linkTo(peer).partialMessageAt = this.#options.clock.monotonic()
+  }
+
+  isReceivingFrom(peer: MemberId): boolean {
+    const at = this.#links.get(peer)?.partialMessageAt
+    return at !== undefined && this.#options.clock.monotonic() - at < maxFrameGapMs
   }
 
   onAnswer(peer: MemberId, id: number): void {
@@ -126,7 +137,9 @@ export class LinkMeter {
     return Math.ceil(Math.max(0, ...samples.map(({ realTimeMs }) => realTimeMs)))
   }
 
-  #addLink(peer: MemberId): Link {
+  #linkTo(peer: MemberId): Link {
+    const known = this.#links.get(peer)
+    if (known !== undefined) return known
     const bytes = { sent: 0, delivered: 0, received: 0 }
     const link = { bytes, hasNewTraffic: false, probes: [], answered: undefined, samples: [] }
     this.#links.set(peer, link)
@@ -134,7 +147,7 @@ export class LinkMeter {
   }
 
   #count(peer: MemberId, direction: 'sent' | 'received', bytes: number): void {
-    const link = this.#links.get(peer) ?? this.#addLink(peer)
+    const link = this.#linkTo(peer)
     link.bytes[direction] += bytes
     link.hasNewTraffic = true
   }

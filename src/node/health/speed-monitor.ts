@@ -5,7 +5,7 @@
 // members are slow.
 
 import { majority } from '../../raft/quorum.ts'
-import type { MemberId, PeerDisks } from '../../raft/types.ts'
+import type { MemberId, PeerSpeeds } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
@@ -74,7 +74,7 @@ export function isSlowMember({ disk, links, alarms }: StatusMessage): boolean {
   return links?.isSlow === true || (disk?.isSick ?? alarms.includes(logStallAlarm))
 }
 
-export class SpeedMonitor implements PeerDisks {
+export class SpeedMonitor implements PeerSpeeds {
   readonly linkMeter: LinkMeter
   readonly linkTrial: LinkTrial
   readonly #takeover: Takeover
@@ -121,7 +121,7 @@ export class SpeedMonitor implements PeerDisks {
   }
 
   get linkReport(): LinkReport {
-    const { role, log } = this.#options.replica.raft
+    const { role, leader, log } = this.#options.replica.raft
     const roundTrips =
       role === 'leader' ? this.#otherVoters.flatMap((peer) => this.linkMeter.reportedMs(peer) ?? []) : []
     // The leader is a part of the majority itself.
@@ -134,6 +134,7 @@ export class SpeedMonitor implements PeerDisks {
       ...(majorityMs !== undefined && { majorityMs }),
       ...(wait && { trialBytes: trialBytesFor(wait) }),
       ...(waitForLeader && { leaderMs: Math.floor(waitForLeader.ms) }),
+      ...(leader !== undefined && this.linkMeter.isReceivingFrom(leader) && { isReceiving: true }),
       ...(trial && { trial }),
     }
   }
@@ -151,6 +152,10 @@ export class SpeedMonitor implements PeerDisks {
   isSlow(peer: MemberId): boolean {
     const status = this.#options.status(peer)
     return status !== undefined && isSlowMember(status)
+  }
+
+  isReceiving(peer: MemberId): boolean {
+    return this.#options.status(peer)?.links?.isReceiving === true
   }
 
   isFaster(peer: MemberId): boolean {

@@ -109,6 +109,8 @@ const linkReport = closedObject({
   trialBytes: Type.Optional(uint53),
   /** From a follower whose link to the leader is thin: a lower bound of its round trips, in milliseconds. */
   leaderMs: Type.Optional(uint53),
+  /** From a follower: true while the frames of a large message of the leader keep arriving. */
+  isReceiving: Type.Optional(Type.Boolean()),
   /** The trial that the sender has just passed without `leader`: a round's filler, and the longest round. */
   trial: Type.Optional(closedObject({ leader: peerId, bytes: uint53, ms: uint53 })),
 })

@@ -1,7 +1,7 @@
 // The options that a node passes to its replica, and the Raft core's options that derive from them.
 
 import type { RaftOptions } from '../../raft/raft.ts'
-import type { HardState, MemberId, PeerDisks, RaftStatus, Snapshot } from '../../raft/types.ts'
+import type { HardState, MemberId, PeerSpeeds, RaftStatus, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
@@ -35,8 +35,8 @@ export type ReplicaOptions = {
    * idle.
    */
   readonly needsEveryTick: () => boolean
-  /** Reports which members have slow disks (see `RaftOptions.disks`). */
-  readonly peerDisks?: PeerDisks | undefined
+  /** Reports which members are slow (see `RaftOptions.speeds`). */
+  readonly peerSpeeds?: PeerSpeeds | undefined
   /** Returns the error message for a command that is too new for some member of the cluster. */
   readonly upgradeRefusal?: (() => string) | undefined
   readonly heartbeatMs: number
@@ -128,6 +128,6 @@ export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftO
     isNewCluster: options.isNewCluster,
     isStateLost: machine === undefined,
     rebuilding: options.rebuilding,
-    disks: options.peerDisks,
+    speeds: options.peerSpeeds,
   }
 }

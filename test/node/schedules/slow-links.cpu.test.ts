@@ -84,6 +84,14 @@ describe('a member with slow links (rule 14)', () => {
     }, nodes),
   )
 
+  it('gives up the leadership although a large entry is still arriving, if other links are much better', () =>
+    play(async ({ cluster, leader, throttle, write }) => {
+      throttle([leader], 60_000)
+      await write(1, { bytes: 2 ** 20, at: [leader] })
+      expect(await write(14_000, { bytes: 10 })).toBeLessThan(10_000)
+      expect(await cluster.leader()).not.toBe(leader)
+    }))
+
   it('is replaced by its followers if its own messages come too late for a handover', () =>
     play(async ({ cluster, leader, slowDown, write }) => {
       const writing = write(14_000, { bytes: 10 })
@@ -163,6 +171,7 @@ describe('the leader stays (rule 14)', () => {
   it.each([
     { others: 30_000, own: 30_000, bytes: 16_000 },
     { others: 200_000, own: 100_000, bytes: 40_000 },
+    { others: 140_000, own: 140_000, bytes: 2 ** 20, everyMs: 6100 },
     { others: 500_000, own: 500_000, bytes: 2 ** 20, everyMs: 1500 },
   ])('if the other links are about as thin: %j', ({ others, own, ...load }) =>
     play(async ({ cluster, leader, throttle, write, newTerms, findings }) => {
