@@ -68,6 +68,10 @@ export function refused(
 
 export type Refused = Extract<Outcome, { type: 'refused' }>
 
+export function quotaExceeded(field: NonNullable<Refused['field']>, limit: number): Refused {
+  return { type: 'refused', code: 'quota-exceeded', limit, field }
+}
+
 export const doneDecision = { outcome: { type: 'done' } } as const
 
 const noRevisionChanges: readonly RevisionChanges[] = []

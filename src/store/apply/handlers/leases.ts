@@ -8,7 +8,7 @@ import type { KeyOperation, Refusal } from '../../model/operations.ts'
 import type { Token } from '../../model/tokens.ts'
 import type { LeaseTable } from '../../tables/leases.ts'
 import { type Decision, type HandlerContext, refused } from '../commit.ts'
-import { refuseNewLease } from './quotas.ts'
+import { refuseNewLease } from './lease-limits.ts'
 
 const noSuchLeaseRefusal = { type: 'refused', code: 'no-such-lease' } as const
 const otherTokensLeaseRefusal = { type: 'refused', code: 'access-denied', field: 'lease' } as const
