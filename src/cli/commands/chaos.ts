@@ -18,9 +18,6 @@ type ChaosFlags = {
   readonly history?: string
 }
 
-/** With a command, the built-in clients create little load, so that the command has most of the machine. */
-const defaultsWithCommand = { seconds: 86_400, nodes: 3, rate: 20, clients: 4 }
-
 /** Adds `trivet chaos`. Calls `setExitStatus` with the exit status of the run. */
 export function addChaosCommand(program: Command, setExitStatus: (status: number) => void): void {
   const chaosCommand = program
@@ -57,12 +54,12 @@ export function addChaosCommand(program: Command, setExitStatus: (status: number
     .action(async (command: readonly string[], { report, history, ...flags }: ChaosFlags) => {
       requireSupportedPlatform()
       const faults = await parseFaults(flags.faults, chaosCommand)
-      const modeDefaults = command.length === 0 ? { seconds: 60 } : { ...defaultsWithCommand, command }
+      const given = { ...flags, faults, ...(command.length > 0 && { command }) }
       const { profileOf } = await import('../../testing/chaos/profiles.ts')
       const { runInTerminal } = await import('../../testing/chaos/terminal.ts')
       setExitStatus(
         await runInTerminal(
-          { seed: randomInt(1, 1_000_000), ...profileOf(flags).flags, ...modeDefaults, ...flags, faults },
+          { seed: randomInt(1, 1_000_000), ...profileOf(given).flags, ...given },
           { report, history },
         ),
       )

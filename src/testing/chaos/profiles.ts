@@ -1,12 +1,23 @@
-// The two sizes of a chaos run. Neither depends on the machine, so a command means the same run everywhere.
+// The profiles of a chaos run: light or heavy, and with or without the user's command. None depends on the
+// machine, so the same flags mean the same run everywhere.
 
 import { defaultThreads } from './cluster/local-nodes.ts'
 
 export type Range = { readonly min: number; readonly max: number }
 
+const allClientGroups = ['leases', 'ordered-writes', 'readers', 'auditor', 'aborting'] as const
+
+/** Clients that run in addition to the workload. Each group brings the checks of what it sees. */
+export type ClientGroup = (typeof allClientGroups)[number]
+
 export type Profile = {
   /** The defaults of the flags with these names. */
-  readonly flags: Readonly<Record<'nodes' | 'threads' | 'rate' | 'clients', number>>
+  readonly flags: Readonly<Record<'seconds' | 'nodes' | 'threads' | 'rate' | 'clients', number>>
+  readonly clientGroups: readonly ClientGroup[]
+  /** Whether `--faults all` leaves out the faults that change the nodes' addresses. */
+  readonly keepsEndpoints: boolean
+  /** Whether another program prints too. The run then uses standard error, a prefix and no status line. */
+  readonly sharesOutput: boolean
   /** Multiplies the pauses of the clients that list, watch and hang up, whose calls move megabytes. */
   readonly pauseFactor: number
   /** Scales the 10 MiB of large keys, which every listing moves and every restarted node checks. */
@@ -27,7 +38,10 @@ export type Profile = {
 
 /** Fits two cores, with room for a node that starts. */
 const light: Profile = {
-  flags: { nodes: 3, threads: 0, rate: 60, clients: 8 },
+  flags: { seconds: 60, nodes: 3, threads: 0, rate: 60, clients: 8 },
+  clientGroups: allClientGroups,
+  keepsEndpoints: false,
+  sharesOutput: false,
   pauseFactor: 20,
   largeKeyScale: 0.1,
   rolePollMs: 500,
@@ -38,7 +52,10 @@ const light: Profile = {
 }
 
 const heavy: Profile = {
-  flags: { nodes: 5, threads: defaultThreads, rate: 150, clients: 16 },
+  flags: { seconds: 60, nodes: 5, threads: defaultThreads, rate: 150, clients: 16 },
+  clientGroups: allClientGroups,
+  keepsEndpoints: false,
+  sharesOutput: false,
   pauseFactor: 1,
   largeKeyScale: 1,
   rolePollMs: 250,
@@ -48,6 +65,23 @@ const heavy: Profile = {
   checkMs: 300_000,
 }
 
-export function profileOf(options: { readonly heavy?: boolean | undefined }): Profile {
-  return options.heavy === true ? heavy : light
+/** Leaves most of the machine to the user's command, and injects faults until that command ends. */
+function withCommand(size: Profile): Profile {
+  return {
+    ...size,
+    flags: { ...size.flags, seconds: 86_400, nodes: 3, rate: 20, clients: 4 },
+    // Some groups deliberately exhaust a node's memory budget, which would disturb the command.
+    clientGroups: [],
+    keepsEndpoints: true,
+    sharesOutput: true,
+    faultFreeShare: 0,
+  }
+}
+
+export function profileOf(options: {
+  readonly heavy?: boolean | undefined
+  readonly command?: readonly string[]
+}): Profile {
+  const size = options.heavy === true ? heavy : light
+  return options.command === undefined ? size : withCommand(size)
 }

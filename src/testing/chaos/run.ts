@@ -37,7 +37,7 @@ import { FaultTargets, type InjectedFault, type PlannedFault } from './faults/fa
 import { faultNamed, leaveHealthyMajority } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, selectFaults } from './faults/selection.ts'
-import { profileOf } from './profiles.ts'
+import { type ClientGroup, type Profile, profileOf } from './profiles.ts'
 import type { ChaosOutcome, RunListener, RunOptions } from './types.ts'
 import { type CommandRecord, runCommand } from './user-command.ts'
 
@@ -96,7 +96,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
   const { names: faultNames, skipped } = selectFaults(options.faults, {
     diskHookUnavailableReason: diskHook?.unavailableReason,
     hasProcfs,
-    hasUserCommand: options.command !== undefined,
+    keepsEndpoints: profileOf(options).keepsEndpoints,
   })
   for (const group of skipped) listener.log(describeSkipped(group))
   if (!hasProcfs) listener.log('skipped the checks of memory and descriptors: they need /proc')
@@ -205,6 +205,7 @@ class ChaosRun {
   readonly abortingClients: AbortingClients
   readonly #cluster: ProcessCluster
   readonly #options: RunOptions
+  readonly #profile: Profile
   readonly #listener: RunListener
   /** The zero point of the run's clock. It is reset when the clients start. */
   #startTime = performance.now()
@@ -226,12 +227,13 @@ class ChaosRun {
   constructor(cluster: ProcessCluster, options: RunOptions, listener: RunListener) {
     this.#cluster = cluster
     this.#options = options
+    this.#profile = profileOf(options)
     this.#listener = listener
     const now = () => this.#now()
     this.userAccess = new UserAccess(cluster)
     this.observer = new RoleObserver(cluster, now)
     const { seed, clients, rate } = options
-    const { largeKeyScale, pauseFactor } = profileOf(options)
+    const { largeKeyScale, pauseFactor } = this.#profile
     this.#workload = new Workload(cluster, this.#history, { seed, clients, rate, largeKeyScale, now })
     this.#clientLoops = new ClientLoops({ seed, now, pauseFactor })
     this.#readers = new ListingAndWatchClients(cluster, () => this.#workload.highestAcknowledgedRevision)
@@ -286,7 +288,7 @@ class ChaosRun {
     const initialResources = await resourcesOf(cluster, 'n1')
     await this.userAccess.open()
     this.#startTime = performance.now()
-    if (this.#options.command === undefined) {
+    if (this.#profile.clientGroups.includes('readers')) {
       this.#listener.onPhase('writing the first keys')
       await this.#workload.writeLargeKeys()
     }
@@ -295,24 +297,19 @@ class ChaosRun {
 
   #startClients(plannedEndMs: number): void {
     const cluster = this.#cluster
-    const { command } = this.#options
-    this.observer.start(profileOf(this.#options).rolePollMs)
+    const loops = this.#clientLoops
+    this.observer.start(this.#profile.rolePollMs)
     this.#workload.start()
-    if (command === undefined) {
-      startLeaseClients(cluster, this.#clientLoops)
-      startOrderClients(cluster, this.#clientLoops)
+    const startByGroup: Record<ClientGroup, () => void> = {
+      leases: () => startLeaseClients(cluster, loops),
+      'ordered-writes': () => startOrderClients(cluster, loops),
+      readers: () => this.#readers.start(loops),
+      auditor: () => new Auditor(cluster).start(loops),
+      aborting: () => this.abortingClients.start(loops),
     }
-    // Some of these clients deliberately exhaust a node's memory budget, which would disturb the user's
-    // command. So they run only if there is no command.
-    if (command === undefined) {
-      this.#readers.start(this.#clientLoops)
-      new Auditor(this.#cluster).start(this.#clientLoops)
-      this.abortingClients.start(this.#clientLoops)
-    }
-    this.#clientLoops.add(
-      'interference',
-      interferencePollMs / profileOf(this.#options).pauseFactor,
-      ({ signal }) => this.userAccess.findInterference(signal),
+    for (const group of this.#profile.clientGroups) startByGroup[group]()
+    loops.add('interference', interferencePollMs / this.#profile.pauseFactor, ({ signal }) =>
+      this.userAccess.findInterference(signal),
     )
     const { token, tokenPath } = this.userAccess
     this.#listener.onClientsStarted({
@@ -372,9 +369,9 @@ class ChaosRun {
    * from a step, because further steps would show nothing new.
    */
   async #injectFaults(faultNames: readonly string[], faultDeadline: number): Promise<void> {
-    const { seed, seconds, command, heavy } = this.#options
-    const { faultFreeShare } = profileOf(this.#options)
-    const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 1000 * faultFreeShare) : 0
+    const { seed, seconds, heavy } = this.#options
+    const { faultFreeShare } = this.#profile
+    const faultFreeEndMs = Math.min(15_000, seconds * 1000 * faultFreeShare)
     for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames, heavy })) {
       if (
         !step.isFixedFirstStep &&

@@ -6,6 +6,7 @@ import { access, appendFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { serializeHistory } from '../linearizability/history.ts'
 import { conclusionOf } from './checks/conclusion.ts'
+import { profileOf } from './profiles.ts'
 import { reportPage } from './report/page.ts'
 import { Progress } from './report/progress.ts'
 import { lastLineOf, summaryOf } from './report/summary.ts'
@@ -29,7 +30,7 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
   await checkWritable(report)
   if (history !== undefined) await checkWritable(history)
   // If the user has given a command, standard output is reserved for that command.
-  const output = options.command === undefined ? process.stdout : process.stderr
+  const output = profileOf(options).sharesOutput ? process.stderr : process.stdout
   const progress = new Progress(options, output)
   const stopController = new AbortController()
   let stoppedAt = Number.NEGATIVE_INFINITY

@@ -8,7 +8,7 @@ type MachineCapabilities = {
   /** The reason why the library that intercepts disk calls is unavailable, if it is. */
   readonly diskHookUnavailableReason: string | undefined
   readonly hasProcfs: boolean
-  readonly hasUserCommand: boolean
+  readonly keepsEndpoints: boolean
 }
 
 /**
@@ -17,14 +17,14 @@ type MachineCapabilities = {
  */
 export function selectFaults(
   requested: readonly string[] | 'all',
-  { diskHookUnavailableReason, hasProcfs, hasUserCommand }: MachineCapabilities,
+  { diskHookUnavailableReason, hasProcfs, keepsEndpoints }: MachineCapabilities,
 ): { readonly names: readonly string[]; readonly skipped: readonly SkippedFaults[] } {
   const requestedNames = requested === 'all' ? faults.map(({ name }) => name) : requested
   const namesBySkipReason = Map.groupBy(requestedNames, (name) => {
     const fault = faultNamed(name)
     if (fault.needsDiskHook) return diskHookUnavailableReason
     if (fault.needsProcfs && !hasProcfs) return 'they need /proc'
-    if (fault.changesEndpoints && hasUserCommand && requested === 'all')
+    if (fault.changesEndpoints && keepsEndpoints && requested === 'all')
       return "the command's endpoints must stay valid"
     return undefined
   })

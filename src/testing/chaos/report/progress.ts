@@ -2,6 +2,7 @@
 // every few seconds.
 
 import { shellWord } from '../../../protocol/shell-word.ts'
+import { profileOf } from '../profiles.ts'
 import type { LiveRunView, RunListener, RunOptions } from '../types.ts'
 
 const updateIntervalMs = { terminal: 250, elsewhere: 5000 }
@@ -9,7 +10,7 @@ const updateIntervalMs = { terminal: 250, elsewhere: 5000 }
 const rateWindowMs = 2000
 
 export class Progress implements RunListener {
-  readonly #options: RunOptions
+  readonly #sharesOutput: boolean
   readonly #output: NodeJS.WriteStream
   readonly #isTerminal: boolean
   #view: LiveRunView | undefined
@@ -18,9 +19,9 @@ export class Progress implements RunListener {
 
   constructor(options: RunOptions, output: NodeJS.WriteStream) {
     const { nodes, seconds, seed, command } = options
-    this.#options = options
+    this.#sharesOutput = profileOf(options).sharesOutput
     this.#output = output
-    this.#isTerminal = output.isTTY === true && command === undefined
+    this.#isTerminal = output.isTTY === true && !this.#sharesOutput
     output.write(`chaos: ${nodes} nodes, ${command === undefined ? `${seconds} s, ` : ''}seed ${seed}\n`)
   }
 
@@ -29,7 +30,7 @@ export class Progress implements RunListener {
     this.#clearStatusLine()
     const timePrefix =
       this.#view === undefined ? '' : `${(this.#view.now() / 1000).toFixed(1).padStart(6)} s  `
-    this.#output.write(`${this.#options.command === undefined ? '' : 'chaos: '}${timePrefix}${line}\n`)
+    this.#output.write(`${this.#sharesOutput ? 'chaos: ' : ''}${timePrefix}${line}\n`)
   }
 
   onPhase(description: string): void {
@@ -45,7 +46,7 @@ export class Progress implements RunListener {
     this.#view = view
     clearInterval(this.#timer)
     // Show no status line if the user's command runs, because the line would overwrite that command's output.
-    if (this.#options.command === undefined) this.#showRegularly(() => statusLine(view))
+    if (!this.#sharesOutput) this.#showRegularly(() => statusLine(view))
   }
 
   end(): void {

@@ -6,6 +6,7 @@ import { describeCpuWait } from '../checks/cpu-wait.ts'
 import { formatMiB, isWriteResult, longestWriteGapMs } from '../checks/verdict.ts'
 import { hasProcfs } from '../cluster/local-nodes.ts'
 import { describeSkipped } from '../faults/selection.ts'
+import { profileOf } from '../profiles.ts'
 import type { ChaosOutcome } from '../types.ts'
 import type { CommandRecord } from '../user-command.ts'
 
@@ -152,6 +153,7 @@ export function summaryOf(outcome: ChaosOutcome): string {
   } = outcome
   const { calls, ok, failed, unknown, writes, increments } = countCalls(outcome.events)
   const { command, skippedFaults = [] } = outcome
+  const hasReaders = profileOf(options).clientGroups.includes('readers')
   const conclusion = conclusionOf(outcome)
   const rows = faultStatsOf(outcome)
   const neverInjectedNames = faultsNeverInjected(outcome)
@@ -161,11 +163,11 @@ export function summaryOf(outcome: ChaosOutcome): string {
   const lines = [
     '',
     `${calls} calls: ${ok} answered (${writes} writes, ${increments} of them increments), ${failed} refused, ${unknown} of unknown outcome`,
-    ...(command !== undefined
-      ? []
-      : [
+    ...(hasReaders
+      ? [
           `${listingsAndWatches.listings.length} pages, listings and snapshots; ${listingsAndWatches.watches.length} watches with ${changeCount} changes; ${abandonedRequestCount} requests abandoned`,
-        ]),
+        ]
+      : []),
     `${steps.length} steps on ${options.nodes} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed};${replicas.length === 0 ? '' : ` ${keyCount} keys at the end;`} ${repairs.length} repairs`,
     ...repairs.map(({ node, time, why }) => `  ${node} after ${formatSeconds(time)}: ${why}`),
     `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}; ${describeCpuWait(outcome)}`,
@@ -180,7 +182,7 @@ export function summaryOf(outcome: ChaosOutcome): string {
     '',
     violations.length === 0
       ? 'No violation: linearizable, no write lost or made twice, all counters right, all replicas equal, recovered after every fault,\n' +
-        `${command === undefined ? 'listings and watches right, ' : ''}no repair or exit without a cause${hasProcfs ? ', memory within 1 GiB, nothing leaked' : ''}.`
+        `${hasReaders ? 'listings and watches right, ' : ''}no repair or exit without a cause${hasProcfs ? ', memory within 1 GiB, nothing leaked' : ''}.`
       : conclusion.type === 'violated'
         ? `VIOLATIONS: ${violations.length}`
         : `${conclusion.headline}:`,

@@ -59,7 +59,7 @@ describe('the fault schedule of a chaos run', () => {
 })
 
 describe('the selection of faults', () => {
-  const bare = { diskHookUnavailableReason: 'they need Linux', hasProcfs: false, hasUserCommand: true }
+  const bare = { diskHookUnavailableReason: 'they need Linux', hasProcfs: false, keepsEndpoints: true }
 
   it('the fault selection names the faults that this machine cannot inject', () => {
     expect(selectFaults('all', bare).skipped.map(({ faults }) => faults)).toEqual([
@@ -68,7 +68,7 @@ describe('the selection of faults', () => {
       ['members'],
     ])
     expect(
-      selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasUserCommand: false })
+      selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, keepsEndpoints: false })
         .names,
     ).toEqual(names)
   })
