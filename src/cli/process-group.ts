@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
+import { messageOf } from '../protocol/errors.ts'
 
 export type ProcessGroupOptions = {
   readonly args: readonly string[]
@@ -50,7 +51,7 @@ export class ProcessGroup {
       return new ProcessGroup(child, watchdog)
     } catch (cause) {
       watchdog?.stdin?.end()
-      const reason = cause instanceof Error ? cause.message : String(cause)
+      const reason = messageOf(cause)
       throw new Error(`The command ${executable} cannot be started: ${reason}.`, { cause })
     }
   }

@@ -1,5 +1,6 @@
 // Formats numbers, durations and errors as text for the dashboard.
 
+import { messageOf } from '../protocol/errors.ts'
 import { TrivetError } from '../sdk/index.ts'
 
 const byteUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const
@@ -64,7 +65,7 @@ export function formatClockTime(time: number): string {
 
 /** Formats an error as a sentence, and appends advice for the error codes whose message has none. */
 export function errorMessage(error: unknown): string {
-  if (!(error instanceof TrivetError)) return error instanceof Error ? error.message : String(error)
+  if (!(error instanceof TrivetError)) return messageOf(error)
   const adviceText = adviceByCode[error.code]
   return `${error.detail.replace(/\.$/, '')}.${adviceText === undefined ? '' : ` ${adviceText}`}`
 }

@@ -182,3 +182,8 @@ export function conditionFailed(key: string | Uint8Array | undefined, revision =
   const keyStateText = revision === 0 ? 'does not exist' : `is at revision ${revision}`
   return new TrivetError('condition-failed', `Condition failed: ${subject} ${keyStateText}`, { revision })
 }
+
+/** The message of an error, or the text of any other thrown value. */
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}

@@ -5,6 +5,7 @@ import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { createSecureContext } from 'node:tls'
+import { messageOf } from '../protocol/errors.ts'
 
 /** The methods of a pino logger that the servers use. */
 export type Logger = {
@@ -79,8 +80,4 @@ const listenProblemByCode: Readonly<Record<string, string>> = {
   EACCES: 'needs privileges that this user lacks: choose a port above 1023',
   EADDRNOTAVAIL: 'is not an address of this machine',
   ENOTFOUND: 'is not an address of this machine',
-}
-
-function messageOf(cause: unknown): string {
-  return cause instanceof Error ? cause.message : String(cause)
 }

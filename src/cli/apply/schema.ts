@@ -5,6 +5,7 @@ import { Ajv, type AnySchema, type ErrorObject, type ValidateFunction } from 'aj
 import { Ajv2019 } from 'ajv/dist/2019.js'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import sourceFormats from 'ajv-formats'
+import { messageOf } from '../../protocol/errors.ts'
 import { jsonType } from '../../sdk/model/operations.ts'
 import { warn } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
@@ -104,7 +105,7 @@ function compileSchema(schema: unknown, path: string): ValidateFunction {
   try {
     return ajv.compile(schemaWithoutDraft as AnySchema)
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = messageOf(cause)
     throw new Error(`${path} must be a JSON Schema of draft 7, 2019-09 or 2020-12, in one file: ${reason}.`, {
       cause,
     })

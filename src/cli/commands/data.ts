@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { parseDuration } from '../../protocol/duration.ts'
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import type { ReadOptions } from '../../sdk/model/types.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { print, ttlArgument, withClientOf, withConnectionFlags } from '../client/command.ts'
@@ -268,9 +268,7 @@ async function readValueFile(path: string | undefined): Promise<Buffer | undefin
   try {
     return await readBytes(path)
   } catch (error) {
-    throw new Error(
-      `The file ${path} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
-    )
+    throw new Error(`The file ${path} cannot be read: ${messageOf(error)}`)
   }
 }
 

@@ -3,6 +3,7 @@
 import { appendFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { decodeText } from '../../node/config/text-bytes.ts'
+import { messageOf } from '../../protocol/errors.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
 import type { TokenDescription } from '../../protocol/tokens.ts'
 import type { MintedToken, NewGrant, NewPrincipal } from '../../sdk/rest/administration.ts'
@@ -298,10 +299,6 @@ async function outputSecret(
       `${secretFile} could not be written, so the secret is on standard output: ${messageOf(error)}`,
     )
   }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }
 
 function tokenTableRowOf({

@@ -4,8 +4,7 @@ import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { styleText } from 'node:util'
-
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import { bypassProxyFor } from '../../runtime/no-proxy.ts'
 import type { ExitStatus, NodeProcess } from '../../runtime/node-process.ts'
@@ -242,7 +241,7 @@ class DevCluster {
     } catch (error) {
       // Report an unreadable log instead of throwing, because an exception here would end `trivet dev` and
       // with it the other nodes.
-      return ` That log cannot be read: ${error instanceof Error ? error.message : String(error)}.`
+      return ` That log cannot be read: ${messageOf(error)}.`
     }
   }
 

@@ -2,6 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '../../protocol/errors.ts'
 import type { NodeProcess } from '../../runtime/node-process.ts'
 import { readTokenFile } from '../client/connection.ts'
 import { tcpAddress } from '../server/ports.ts'
@@ -48,7 +49,7 @@ export class ManualFaults {
       } catch (error) {
         return {
           isDone: false,
-          text: [...sentences, error instanceof Error ? error.message : error].join(' '),
+          text: [...sentences, messageOf(error)].join(' '),
         }
       }
     })

@@ -1,5 +1,6 @@
 // Asks a node of `trivet dev` whether it is ready, and whom it takes for the leader.
 
+import { messageOf } from '../../protocol/errors.ts'
 import type { DevNode } from './plan.ts'
 
 const probeTimeoutMs = 1000
@@ -48,6 +49,6 @@ export async function notReadyReason(node: DevNode): Promise<string | undefined>
     // The request fails if the node does not listen yet, or is too slow. Return that error as the reason why
     // the node is not ready.
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error
-    return cause instanceof Error ? cause.message : String(cause)
+    return messageOf(cause)
   }
 }

@@ -9,7 +9,7 @@
 import type { Logger } from 'pino'
 import type { NodeAddress } from '../../node/config/settings.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import type { NewMember } from '../../protocol/rest.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -266,7 +266,7 @@ export class Pod {
   }
 
   #warnUnlessRepeated(context: string, error: unknown): void {
-    const warning = `${context}: ${error instanceof Error ? error.message : String(error)}`
+    const warning = `${context}: ${messageOf(error)}`
     if (warning !== this.#lastWarning) this.#dependencies.logger.warn(warning)
     this.#lastWarning = warning
   }

@@ -4,6 +4,7 @@
 import { constants } from 'node:os'
 import { isDeepStrictEqual } from 'node:util'
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { messageOf } from '../../protocol/errors.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { isLockKey } from '../../sdk/locks/lock-keys.ts'
 import type { Mirror, MirrorChange } from '../../sdk/mirror/types.ts'
@@ -212,9 +213,7 @@ function isNewContent({ value, previous }: MirrorChange<Entry>): boolean {
 }
 
 function reportMirrorError(error: unknown): void {
-  warn(
-    `Changes do not reach the command at present: ${error instanceof Error ? error.message : String(error)}`,
-  )
+  warn(`Changes do not reach the command at present: ${messageOf(error)}`)
 }
 
 function collectVariableName(name: string, earlierNames: readonly string[] | undefined): readonly string[] {

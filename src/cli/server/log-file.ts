@@ -3,6 +3,7 @@
 import { once } from 'node:events'
 import { lstat, open, rename } from 'node:fs/promises'
 import { destination } from 'pino'
+import { messageOf } from '../../protocol/errors.ts'
 import { Mutex } from '../../runtime/mutex.ts'
 
 const defaultMaxBytes = 64 * 1024 * 1024
@@ -129,8 +130,4 @@ async function openFile(path: string): Promise<OpenFile> {
   const stream = destination({ dest: path, append: true, sync: false })
   await once(stream, 'ready')
   return { stream, fileSizeBytes }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }

@@ -1,5 +1,6 @@
 // Converts between a stored text and the editor's text, so that saving changes only what was edited.
 
+import { messageOf } from '../../protocol/errors.ts'
 import { diffTokens } from '../difference.ts'
 import { compactJson, prettyPrintJson } from './json-layout.ts'
 
@@ -36,7 +37,7 @@ export function jsonError(text: string): string | undefined {
     JSON.parse(text)
     return undefined
   } catch (error) {
-    return error instanceof Error ? error.message : String(error)
+    return messageOf(error)
   }
 }
 

@@ -3,7 +3,6 @@
 
 import { readFileSync } from 'node:fs'
 import { basename } from 'node:path'
-
 import {
   type Document,
   isAlias,
@@ -17,6 +16,7 @@ import {
   type YAMLParseError,
 } from 'yaml'
 import { formatDuration, parseDuration } from '../../protocol/duration.ts'
+import { messageOf } from '../../protocol/errors.ts'
 
 /** A place in the YAML file, with the value at that place. `node` is undefined if the value is missing. */
 export type ConfigValue = {
@@ -353,7 +353,7 @@ export class ConfigReader {
     try {
       return readFileSync(path, 'utf8')
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
+      const reason = messageOf(error)
       this.addError(field, `the file that ${name}_FILE names cannot be read: ${reason}`)
       return ''
     }

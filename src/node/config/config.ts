@@ -3,6 +3,7 @@
 
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { messageOf } from '../../protocol/errors.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { maxBodyBytes, maxKeyBytes, maxValueBytes, valueOverheadBytes } from '../../store/model/bounds.ts'
@@ -155,9 +156,7 @@ export function readSource(path: string): string {
   } catch (error) {
     if (error instanceof ConfigError) throw error
     if (hasCode(error, 'ENOENT')) throw new ConfigError([`${path} does not exist`])
-    throw new ConfigError([
-      `${path} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
-    ])
+    throw new ConfigError([`${path} cannot be read: ${messageOf(error)}`])
   }
 }
 

@@ -9,6 +9,7 @@ import { noise } from '@libp2p/noise'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p } from 'libp2p'
+import { messageOf } from '../../protocol/errors.ts'
 import {
   type Hello,
   type Peer,
@@ -560,7 +561,7 @@ function isPeerKeyMismatch(error: unknown): boolean {
 
 /** Turns libp2p's nested listen errors into one message for the operator. */
 function listenError(address: string, error: unknown): Error {
-  const text = error instanceof Error ? error.message : String(error)
+  const text = messageOf(error)
   const [code] = /EADDRINUSE|EADDRNOTAVAIL|EACCES/.exec(text) ?? []
   const reasonByErrorCode: Readonly<Record<string, string>> = {
     EADDRINUSE: 'another process listens there',

@@ -1,6 +1,7 @@
 // Sends this node's state to members that request a snapshot: the LevelDB files as they are, or rows to
 // members of earlier versions.
 
+import { messageOf } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { Mutex } from '../../runtime/mutex.ts'
 import type { Chunk, SnapshotCursor } from '../../store/snapshots/chunk.ts'
@@ -119,7 +120,7 @@ export class SnapshotSender {
           return request satisfies never
       }
     } catch (error) {
-      return { type: 'refused', reason: error instanceof Error ? error.message : String(error) }
+      return { type: 'refused', reason: messageOf(error) }
     }
   }
 

@@ -7,10 +7,10 @@
 // fields. Anything else that this version does not understand is an error.
 
 import assert from 'node:assert/strict'
-
 import { Packr } from 'msgpackr'
 import type { Static, TSchema } from 'typebox'
 import { Compile, type Validator } from 'typebox/schema'
+import { messageOf } from '../../protocol/errors.ts'
 import type { Message } from '../../raft/types.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import {
@@ -314,7 +314,7 @@ function unpackMessage<S extends TSchema>(bytes: Buffer, shape: S): Static<S> {
   try {
     value = packr.unpack(bytes.subarray(messageHeaderBytes))
   } catch (error) {
-    throw new WireError(`unreadable bytes: ${error instanceof Error ? error.message : String(error)}`)
+    throw new WireError(`unreadable bytes: ${messageOf(error)}`)
   }
   const valueWithKnownFields = knownFields(shape, value)
   if (valueWithKnownFields === undefined)

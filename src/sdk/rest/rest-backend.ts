@@ -1,6 +1,6 @@
 // The backend for a cluster behind REST: turns the calls of a store into requests, and reads the responses.
 
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import { KeyPage, RangeDeleted } from '../../protocol/keys.ts'
 import { KeyCount } from '../../protocol/levels.ts'
 import { msgpackType, ndjsonType, pageLimits } from '../../protocol/rest.ts'
@@ -293,7 +293,7 @@ export class RestBackend implements Backend {
     }
     if (isComplete) return
     this.#requester.reportBrokenStream(response.endpoint)
-    const reasonText = cause instanceof Error ? cause.message : String(cause ?? 'its last line is missing')
+    const reasonText = messageOf(cause ?? 'its last line is missing')
     const slowReaderText = `, probably because your loop read it too slowly; continue after the key ${JSON.stringify(lastKey)} with list() and its cursor, which allow any pace`
     throw interruptedListingError(
       response,

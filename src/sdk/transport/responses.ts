@@ -1,6 +1,6 @@
 // Decodes the JSON and MessagePack bodies of responses, and reads their headers.
 
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import type { Schema, Static } from '../../protocol/json-schema.ts'
 import { defaultContentType, headers as fieldNames, msgpackType } from '../../protocol/rest.ts'
 import {
@@ -107,7 +107,7 @@ export function readStateRevision(response: HttpResponse): number {
 }
 
 function malformedBodyError(response: HttpResponse, isWrite: boolean, cause: unknown): TrivetError {
-  const causeText = cause instanceof Error ? cause.message : String(cause)
+  const causeText = messageOf(cause)
   const message = `${response.endpoint} returned status ${response.status} with an invalid body: ${causeText}`
   return isWrite ? unknownOutcomeError(message, cause) : new TrivetError('internal', message, { cause })
 }

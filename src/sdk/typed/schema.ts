@@ -1,5 +1,7 @@
 // Checks JSON values with any library that implements Standard Schema.
 
+import { messageOf } from '../../protocol/errors.ts'
+
 /** The part of Standard Schema (standardschema.dev, version 1) that the SDK uses. */
 export type StandardSchema<Input = unknown, Output = Input> = {
   readonly '~standard': {
@@ -56,7 +58,7 @@ export async function decodeAndValidate<Output>(
   try {
     parsedValue = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(value))
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error)
+    const reason = messageOf(error)
     throw new SchemaError(key, [{ message: `it is not JSON (${reason})` }])
   }
   return validateOrThrow(schema, key, parsedValue)

@@ -4,6 +4,7 @@
 import { compactVerify, decodeJwt, decodeProtectedHeader, errors } from 'jose'
 import type { LoginRule } from '../../node/config/config-logins.ts'
 import type { NodeApi } from '../../node/node-api.ts'
+import { messageOf } from '../../protocol/errors.ts'
 import { escapeControls } from '../../protocol/hidden-characters.ts'
 import { loginLimits } from '../../protocol/login.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -201,6 +202,6 @@ function throwUndecided({ message }: Error): never {
  * may quote text that an outsider controls, such as a header of the JWT.
  */
 function reasonOf(error: unknown): string {
-  const message = error instanceof Error ? error.message : String(error)
+  const message = messageOf(error)
   return escapeControls(message.slice(0, 2000)).replaceAll('\n', '\\n')
 }

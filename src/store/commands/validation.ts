@@ -4,7 +4,7 @@
 // cannot receive or apply would stop the cluster permanently. The protocols check their own input first, but
 // this validation does not rely on them.
 
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import { maxCommandBytes, maxTtlMs } from '../model/bounds.ts'
 import { type Command, type Operation, valueBytesOf } from '../model/commands.ts'
 import { decodeCommand, encodeAndDecodeCommand } from './commands.ts'
@@ -92,7 +92,7 @@ function tooLargeError(actual: number): TrivetError {
 }
 
 function malformedError(cause: unknown): TrivetError {
-  const reason = cause instanceof Error ? cause.message : String(cause)
+  const reason = messageOf(cause)
   return new TrivetError('invalid-request', `The write has a field that is out of range (${reason})`, {
     cause,
   })

@@ -1,6 +1,6 @@
 // The ways in which a state machine can fail, and what the node must do about each.
 
-import { TrivetError } from '../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import { StateCorruptError } from '../rows/record.ts'
 
 /**
@@ -90,5 +90,5 @@ export function hasCode(error: unknown, code: string): boolean {
 /** Returns the message of the error's cause, which has LevelDB's own text, or else the error's message. */
 export function causeMessage(error: unknown): string {
   const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error
-  return cause instanceof Error ? cause.message : String(cause)
+  return messageOf(cause)
 }

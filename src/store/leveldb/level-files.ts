@@ -18,6 +18,7 @@
 // replays its Raft log. If other batches are missing, the batch numbers have a gap (`engine/writer.ts`).
 
 import { join } from 'node:path'
+import { messageOf } from '../../protocol/errors.ts'
 import { type Disk, type DiskFile, hasCode } from '../disk/disk.ts'
 import { catchFormatError, LevelFormatError } from './level-bytes.ts'
 import {
@@ -78,7 +79,7 @@ export async function checkLevelFiles(
     tables = liveFiles.tables
     reasonLogsAreIncomplete = await findGapInLogs(disk, directory, { names, from: liveFiles.logNumber })
   } catch (error) {
-    return { type: 'unverified', why: reasonOf(error) }
+    return { type: 'unverified', why: messageOf(error) }
   }
   const tableCheck = await checkTables(disk, directory, tables, options)
   return tableCheck.type === 'intact' && reasonLogsAreIncomplete !== undefined
@@ -126,7 +127,7 @@ function parseManifest(name: string, bytes: Buffer): Manifest {
   try {
     return readManifest(bytes)
   } catch (error) {
-    throw new LevelFormatError(`${name}: ${reasonOf(error)}`, { cause: error })
+    throw new LevelFormatError(`${name}: ${messageOf(error)}`, { cause: error })
   }
 }
 
@@ -147,7 +148,7 @@ async function findGapInLogs(
         return `batches are missing before ${name}`
       previousSequences = sequenceRange
     } catch (error) {
-      return `${name}: ${reasonOf(error)}`
+      return `${name}: ${messageOf(error)}`
     }
   }
   return undefined
@@ -172,7 +173,7 @@ async function checkTables(
   for await (const { table, read } of readAhead(readTables())) {
     if (read.status === 'rejected') {
       const type = hasCode(read.reason, 'ENOENT') ? 'corrupt' : 'unverified'
-      return { type, why: `${tableFile(table)}: ${reasonOf(read.reason)}` }
+      return { type, why: `${tableFile(table)}: ${messageOf(read.reason)}` }
     }
     const formatError = catchFormatError(() => checkTable(read.value, table))
     if (formatError !== undefined) return { type: 'corrupt', why: `${tableFile(table)}: ${formatError}` }
@@ -213,9 +214,4 @@ export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile
 export async function loadManifest(disk: Disk, directory: string): Promise<Manifest> {
   const name = (await readFileFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
   return readManifest(await readFileFrom(disk, join(directory, name)))
-}
-
-/** Returns the message of a disk error or a format error, for use at the end of a sentence. */
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }

@@ -6,6 +6,7 @@ import { rmSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 import { spaceThresholds } from '../../node/monitoring/free-space.ts'
+import { messageOf } from '../../protocol/errors.ts'
 import { History } from '../linearizability/history.ts'
 import { checkInThread } from './checks/check-thread.ts'
 import { overloadNotes } from './checks/conclusion.ts'
@@ -187,10 +188,6 @@ async function afterAbort(signal: AbortSignal | undefined, ms: number): Promise<
 function onExit(cleanUp: () => void): Disposable {
   process.once('exit', cleanUp)
   return { [Symbol.dispose]: () => void process.off('exit', cleanUp) }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }
 
 /** Orders node ids numerically, so that `n2` comes before `n10`. */

@@ -8,6 +8,7 @@ import type { Readable } from 'node:stream'
 import { StringDecoder } from 'node:string_decoder'
 import { setTimeout as delay } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
+import { messageOf } from '../../protocol/errors.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 
 /** One line of the command's output. `time` is in milliseconds since the run began. */
@@ -68,7 +69,7 @@ export async function runCommand(
     })
     await once(child, 'spawn')
   } catch (error) {
-    const message = `The command ${executable} cannot be started: ${error instanceof Error ? error.message : error}.`
+    const message = `The command ${executable} cannot be started: ${messageOf(error)}.`
     process.stderr.write(`${message}\n`)
     outputLog.add('stderr', message)
     return outputLog.finish(hasCode(error, 'ENOENT') ? 127 : 126)

@@ -6,7 +6,7 @@
 // mechanism handles three cases: resuming after a broken stream, sharing a stream, and leaving a stream
 // because the reader is slow. In each case the watch moves to a stream that begins at its position.
 
-import { TrivetError } from '../../../protocol/errors.ts'
+import { messageOf, TrivetError } from '../../../protocol/errors.ts'
 import { headers as fieldNames } from '../../../protocol/rest.ts'
 import type { RefreshWatch } from '../../model/backend.ts'
 import type { StreamEvent } from '../../model/revision-ends.ts'
@@ -496,7 +496,7 @@ function parseEvent(event: ServerSentEvent): {
       position: event.id === undefined ? undefined : parsePosition(event.id),
     }
   } catch (cause) {
-    const causeText = cause instanceof Error ? cause.message : String(cause)
+    const causeText = messageOf(cause)
     throw new TrivetError('internal', `The watch received an invalid event: ${causeText}`, {
       cause,
     })

@@ -1,6 +1,7 @@
 // The chaos client for the Redis protocol. It uses `ioredis`, as an application would.
 
 import { type ChainableCommander, Redis } from 'ioredis'
+import { messageOf } from '../../../protocol/errors.ts'
 import type { KeyResult, Result, Transaction, TransactionStep } from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName } from './keys.ts'
@@ -249,8 +250,4 @@ async function runWatchedTransaction(
     )
   }
   return { type: 'done', results: steps.map(({ key }) => resultByKey.get(key)) }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }

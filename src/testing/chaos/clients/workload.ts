@@ -2,6 +2,7 @@
 // Redis protocol. They record their calls and results in the history.
 
 import { setTimeout as delay } from 'node:timers/promises'
+import { messageOf } from '../../../protocol/errors.ts'
 import { eventually } from '../../eventually.ts'
 import type { CallRequest, History, Invocation } from '../../linearizability/history.ts'
 import type { Condition, Result, Transaction, TransactionStep } from '../../linearizability/key-value.ts'
@@ -289,7 +290,7 @@ export class Workload {
     try {
       outcome = await sendCall()
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
+      const reason = messageOf(error)
       const { operation } = request
       const keyNames = 'key' in operation ? operation.key : operation.steps.map(({ key }) => key).join(', ')
       this.#recordUnexpected(request.client, `${operation.type} ${keyNames} at ${request.node}: ${reason}`)
