@@ -30,7 +30,10 @@ export function nodeUndo(
     }
   }
   return {
-    clusterTimeAgo: (store, ms, options) => authorizeRead(store, options).then(() => timeAgo(status, ms)),
+    clusterTimeAgo: (store, ms, options) =>
+      authorizeRead(store, options).then(() =>
+        timeAgo({ time: status.time, clockJump: status.condition.clockJump }, ms),
+      ),
     revert: (store, query, options) =>
       runWithPermitAndMemory(store, options, (permit, reservation) =>
         undo.revert(permit, query, reservation),

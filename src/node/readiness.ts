@@ -28,7 +28,7 @@ export class Readiness {
     this.#options = options
   }
 
-  /** See `NodeApi.hasCaughtUp`. */
+  /** See `NodeCondition.hasCaughtUp`. */
   get hasCaughtUp(): boolean {
     const { members, storage, getActiveNode } = this.#options
     if (members.isClosed) return false

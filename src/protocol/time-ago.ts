@@ -7,7 +7,7 @@
 export type ClockJump = { readonly at: number; readonly ms: number }
 
 /** Times are in milliseconds since the epoch. */
-type ClusterTime = { readonly time: number; readonly clockJump?: ClockJump | undefined }
+type ClusterTime = { readonly time: number; readonly clockJump: ClockJump | undefined }
 
 /**
  * Returns the cluster's time as it was `agoMs` of real time ago. The cluster's time stands still while all

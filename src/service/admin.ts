@@ -299,7 +299,7 @@ export class Admin extends ServicePart {
    */
   async transferLeadership(permit: Permit, to: string): Promise<void> {
     const adminPermit = await this.#confirmAdmin(permit)
-    const previousLeader = this.node.leader
+    const previousLeader = this.node.condition.leader
     const runTransfer = (wait: WaitOptions) => this.node.transferLeadership(to, wait)
     // If `to` is already the leader, for example after a retry, nothing changes. The audit log then gets no
     // entry.

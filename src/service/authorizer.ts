@@ -74,7 +74,7 @@ export class Authorizer {
         const { tokenHash, target, mode } = call
         await this.#node.prefetch({ tokenHash, store: target?.store, mayUseCachedCatalog: mode === 'write' })
       }
-      if (call.mode === 'stale' && !this.#node.hasCaughtUp)
+      if (call.mode === 'stale' && !this.#node.condition.hasCaughtUp)
         throw new TrivetError(
           'not-ready',
           `The data of ${this.#node.id} has not caught up with the cluster: use another node, and ask /readyz of ${this.#node.id} whether waiting helps`,

@@ -1,8 +1,7 @@
 // Reports what this node knows about itself and the cluster. It works with or without a leader.
 
-import type { ClusterStatus, NodeApi, NodeMetrics, NodeReports } from '../node/node-api.ts'
+import type { ClusterStatus, NodeApi, NodeCondition, NodeMetrics, NodeReports } from '../node/node-api.ts'
 import type { NearLimit } from '../protocol/cluster.ts'
-import type { ClockJump } from '../protocol/time-ago.ts'
 import type { Clock } from '../runtime/clock.ts'
 import { mayReadWholeStore } from '../store/model/grants.ts'
 import type { AppStatus, StoreStatus } from '../store/model/stores.ts'
@@ -42,17 +41,13 @@ export class Status {
     this.#node = node
   }
 
-  get leader(): string | undefined {
-    return this.#node.leader
+  get condition(): NodeCondition {
+    return this.#node.condition
   }
 
   /** The cluster time, in milliseconds since the epoch. See `NodeApi.time`. */
   get time(): number {
     return this.#node.time
-  }
-
-  get clockJump(): ClockJump | undefined {
-    return this.#node.clockJump
   }
 
   /** The revision of the last write that this node has applied. */
@@ -63,11 +58,6 @@ export class Status {
   /** The index of the last log entry that this node has applied. */
   get lastAppliedIndex(): number {
     return this.#node.state.lastApplied
-  }
-
-  /** See `NodeApi.isSlow`. */
-  get isSlow(): boolean {
-    return this.#node.isSlow
   }
 
   get hasState(): boolean {

@@ -41,12 +41,9 @@ export class NodeThreadClient {
     revision: 0,
     lastApplied: 0,
     versionInForce: 0,
-    leader: undefined,
     commandVersion: 0,
     time: Date.now() - performance.now(),
-    clockJump: undefined,
-    hasCaughtUp: false,
-    isSlow: false,
+    condition: { leader: undefined, clockJump: undefined, hasCaughtUp: false, isSlow: false },
     clusterId: undefined,
   }
   /** When the last message from the node's thread arrived, by `performance.now()`. */

@@ -10,6 +10,7 @@ import type {
   BarrierOptions,
   CommandResult,
   NodeApi,
+  NodeCondition,
   NodeReports,
   ReadTarget,
   RestoreOptions,
@@ -24,7 +25,6 @@ import type {
 import { encodeWriteSet } from '../node/scripts/script-queue.ts'
 import { encodeEach, onlyResult } from '../node/writes/calls.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { ClockJump } from '../protocol/time-ago.ts'
 import { itemsPerStep } from '../runtime/yielding.ts'
 import type { Command } from '../store/model/commands.ts'
 import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from '../store/model/items.ts'
@@ -223,8 +223,8 @@ export class RemoteNode implements NodeApi {
     this.state = new RemoteState(this.#nodeThread)
   }
 
-  get leader(): string | undefined {
-    return this.#nodeThread.nodeStatus.leader
+  get condition(): NodeCondition {
+    return this.#nodeThread.nodeStatus.condition
   }
 
   get time(): number {
@@ -233,20 +233,8 @@ export class RemoteNode implements NodeApi {
     )
   }
 
-  get clockJump(): ClockJump | undefined {
-    return this.#nodeThread.nodeStatus.clockJump
-  }
-
   get commandVersion(): number {
     return this.#nodeThread.nodeStatus.commandVersion
-  }
-
-  get isSlow(): boolean {
-    return this.#nodeThread.nodeStatus.isSlow
-  }
-
-  get hasCaughtUp(): boolean {
-    return this.#nodeThread.nodeStatus.hasCaughtUp
   }
 
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {

@@ -101,17 +101,14 @@ export class ResponseBatcher {
   }
 
   #send({ revision, responses, valueBytes }: ResponseBatch): void {
-    const { state, leader, commandVersion, time, clockJump, hasCaughtUp, isSlow } = this.#node
+    const { state, commandVersion, time, condition } = this.#node
     const message: ThreadMessage = {
       revision,
       lastApplied: state.lastApplied,
       versionInForce: state.versionInForce,
-      leader,
       commandVersion,
       time,
-      clockJump,
-      hasCaughtUp,
-      isSlow,
+      condition,
       clusterId: clusterIdOf(this.#node),
       changedTokens: this.#catalogSync.takeChangedTokens(),
       changedStores: this.#catalogSync.takeChangedStores(),

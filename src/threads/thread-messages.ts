@@ -5,12 +5,12 @@ import assert from 'node:assert/strict'
 import type {
   CommandResult,
   EvaluationRequest,
+  NodeCondition,
   SettledResult,
   WatchEvent,
   WriteTiming,
 } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { ClockJump } from '../protocol/time-ago.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
@@ -62,12 +62,9 @@ export type ThreadMessage = {
   readonly revision: number
   readonly lastApplied: number
   readonly versionInForce: number
-  readonly leader: string | undefined
   readonly commandVersion: number
   readonly time: number
-  readonly clockJump: ClockJump | undefined
-  readonly hasCaughtUp: boolean
-  readonly isSlow: boolean
+  readonly condition: NodeCondition
   /** Undefined while the node has no state. The client thread then forgets all tokens and stores. */
   readonly clusterId: string | undefined
   /**

@@ -13,6 +13,7 @@ import type {
   CommandResult,
   MemberStatus,
   NewMember,
+  NodeCondition,
   NodeMetrics,
   RestoreOptions,
   RestoreResult,
@@ -180,7 +181,9 @@ export class FakeNode implements LocalNode {
     this.hub.setState(machine)
   }
 
-  readonly clockJump = undefined
+  get condition(): NodeCondition {
+    return { leader: this.leader, clockJump: undefined, hasCaughtUp: this.hasCaughtUp, isSlow: this.isSlow }
+  }
 
   get time(): number {
     return Date.now()

@@ -69,7 +69,7 @@ export class ResponseContext {
    * revision.
    */
   commonHeaders(requestId: string, message?: AnyRequest, revision = this.#nodeStatus.revision): string[] {
-    const { leader } = this.#nodeStatus
+    const { leader, isSlow } = this.#nodeStatus.condition
     const headerList = [
       headers.node,
       this.#nodeStatus.id,
@@ -85,7 +85,7 @@ export class ResponseContext {
     const trace = message === undefined ? undefined : traceparentOf(message)
     if (trace !== undefined) headerList.push('traceparent', trace)
     if (this.#isDraining) headerList.push(headers.draining, 'true')
-    if (this.#nodeStatus.isSlow) headerList.push(headers.slow, 'true')
+    if (isSlow) headerList.push(headers.slow, 'true')
     return headerList
   }
 }

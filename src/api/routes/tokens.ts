@@ -43,7 +43,8 @@ export const tokenRoutes = [
     resultSchema: Me,
     handler: async ({ service, permit }) => {
       const { name, principal, expires } = permit.token
-      const { time, clockJump } = service.status
+      const { time } = service.status
+      const { clockJump } = service.status.condition
       return {
         principal: { ...describePrincipal(principal), name },
         grants: grantsOf(principal),

@@ -29,7 +29,8 @@ function infoSections(
   port: number,
   { counts, databases }: UsageStatistics,
 ): Readonly<Record<string, InfoSectionFields>> {
-  const { id, version, leader } = service.status
+  const { id, version } = service.status
+  const { leader } = service.status.condition
   const { connected_clients, ...totals } = counts?.totals ?? {}
   const uptimeSeconds = process.uptime()
   const rss = process.memoryUsage.rss()

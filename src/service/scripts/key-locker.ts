@@ -51,7 +51,7 @@ export class KeyLocker {
     const ignoredRequest = this.#ignoredLockRequest
     return (
       ignoredRequest !== undefined &&
-      ignoredRequest.leader === node.leader &&
+      ignoredRequest.leader === node.condition.leader &&
       clock.monotonic() < ignoredRequest.retryAt
     )
   }
@@ -84,7 +84,10 @@ export class KeyLocker {
       const { outcome } = await node.execute(keyLockCommand(request), { deadline })
       if (outcome.type === 'done')
         return (count) => keyLockCommand({ type: 'release', id: lockId, store, count })
-      this.#ignoredLockRequest = { leader: node.leader, retryAt: clock.monotonic() + lockRetryDelayMs }
+      this.#ignoredLockRequest = {
+        leader: node.condition.leader,
+        retryAt: clock.monotonic() + lockRetryDelayMs,
+      }
     } catch (error) {
       // If it is unknown whether the lock was granted, continue as if it was not. That is safe, because a key
       // lock changes no data and expires by itself.

@@ -236,7 +236,7 @@ export class Scripts {
     if (!supports(node.commandVersion, 'scripts')) return false
     return (
       lastDecline === undefined ||
-      lastDecline.leader !== node.leader ||
+      lastDecline.leader !== node.condition.leader ||
       clock.monotonic() > lastDecline.retryAt
     )
   }
@@ -269,7 +269,10 @@ export class Scripts {
       },
     )
     if (outcome.type === 'done')
-      this.#lastDeclineByLeader = { leader: node.leader, retryAt: clock.monotonic() + leaderRetryDelayMs }
+      this.#lastDeclineByLeader = {
+        leader: node.condition.leader,
+        retryAt: clock.monotonic() + leaderRetryDelayMs,
+      }
     const reply = outcome.type === 'committed' ? outcome.reply : undefined
     return { outcome, response: reply && decodeResponse(reply), wereKeysLocked: true }
   }

@@ -194,13 +194,13 @@ describe('a node that is removed', () => {
       }
       const reading = read()
       await delay(1500)
-      expect({ hasCaughtUp: gone.hasCaughtUp, hasEnded: events.includes('closing') }).toEqual({
+      expect({ hasCaughtUp: gone.condition.hasCaughtUp, hasEnded: events.includes('closing') }).toEqual({
         hasCaughtUp: true,
         hasEnded: false,
       })
       await cluster.node(leader).removeMember(gone.id, soon())
       await delay(1500)
-      expect({ hasCaughtUp: gone.hasCaughtUp, last: events.at(-1) }).toEqual({
+      expect({ hasCaughtUp: gone.condition.hasCaughtUp, last: events.at(-1) }).toEqual({
         hasCaughtUp: false,
         last: 'closing',
       })

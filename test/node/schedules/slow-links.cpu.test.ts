@@ -153,7 +153,7 @@ describe('a member with slow links (rule 14)', () => {
       expect(await write(6000, { at: [leader] })).toBe(0)
       expect(findings(leader)).toEqual([`links-slow ${follower}`])
       const signs = [follower, leader].map((id) => [
-        cluster.node(id).isSlow,
+        cluster.node(id).condition.isSlow,
         cluster.node(id).metrics().areLinksSlow,
       ])
       expect(signs.flat()).toEqual([true, true, false, false])
