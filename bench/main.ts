@@ -15,29 +15,21 @@ import { headlineTable } from './report/markdown.ts'
 import type { Sample } from './report/samples.ts'
 import { allocation } from './scenarios/allocation.ts'
 import { application } from './scenarios/application.ts'
-import { calm } from './scenarios/calm.ts'
 import { catchUp } from './scenarios/catch-up.ts'
-import { ceilings } from './scenarios/ceilings.ts'
 import { clients } from './scenarios/clients.ts'
 import { failover } from './scenarios/failover.ts'
 import { history } from './scenarios/history.ts'
-import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
-import { links } from './scenarios/links.ts'
 import { million } from './scenarios/million.ts'
-import { mirror } from './scenarios/mirror.ts'
 import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
 import { release } from './scenarios/release.ts'
-import { readReplicas } from './scenarios/replicas.ts'
 import { makeReady, targetRounds, withClusters } from './scenarios/rounds.ts'
 import { size } from './scenarios/size.ts'
 import { start } from './scenarios/start.ts'
 import { threads } from './scenarios/threads.ts'
-import { update } from './scenarios/update.ts'
 import { warmClient } from './scenarios/warm-client.ts'
 import { watchDelay } from './scenarios/watch-delay.ts'
-import { watchers } from './scenarios/watchers.ts'
 import { worstCase } from './scenarios/worst-case.ts'
 import type { Engine } from './systems/engine.ts'
 import { installedEtcd } from './systems/etcd.ts'
@@ -56,7 +48,6 @@ const groups: readonly Group[] = [
   clients,
   mixed,
   redis,
-  watchers,
   failover,
   catchUp,
   million,
@@ -66,18 +57,11 @@ const groups: readonly Group[] = [
   application,
   allocation,
   start,
-  calm,
   threads,
-  hotKey,
-  update,
   history,
   values,
-  links,
-  readReplicas,
   nodes,
-  mirror,
   worstCase,
-  ceilings,
 ]
 
 /** A load average above this value means that another program is using the machine. */
@@ -168,7 +152,7 @@ function notebook(): { readonly notes: readonly string[]; readonly note: Bench['
 async function main(args: readonly string[]): Promise<number> {
   const names = groups.map(({ name }) => name)
   if (args.includes('--help')) {
-    console.log(usage(names))
+    console.log(usage(groups))
     return 0
   }
   if (process.platform !== 'linux') {

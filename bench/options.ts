@@ -1,6 +1,7 @@
 // The flags of `npm run bench`.
 
 import { parseArgs } from 'node:util'
+import type { Group } from './bench.ts'
 import { largeRequests } from './report/published.ts'
 
 export type Options = {
@@ -27,12 +28,12 @@ export type Options = {
   readonly out: string | undefined
 }
 
-export const usage = (groups: readonly string[]) => `npm run bench -- [options]
+export const usage = (groups: readonly Group[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
   --headline         the loads of the report's first table, in five rounds: about 11 minutes with a baseline
   --published        the loads of the README and docs/performance.md: about 20 minutes
-  --only A,B         these groups alone: ${groups.join(', ')}
+  --only A,B         these groups alone
   --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick and published: 3)
   --seconds N        how long each load lasts (4; quick, headline and published: 2)
@@ -41,7 +42,10 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
   --release DIR      the same, but only in the group release
   --without-etcd     leave etcd out
   --without-nats     leave NATS out
-  --out DIR          where the results go (bench/results)`
+  --out DIR          where the results go (bench/results)
+
+Groups:
+${groups.map(({ name, title }) => `  ${name.padEnd(19)}${title}`).join('\n')}`
 
 const presets = {
   whole: { only: undefined, rounds: 5, seconds: 4, warmUp: 30 },

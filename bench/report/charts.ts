@@ -77,8 +77,6 @@ const kinds: readonly Kind[] = [
     figure: 'megabytesPerSecond',
   },
   { name: 'nodes', group: 'nodes', title: 'PUT per second with three and five nodes', figure: 'perSecond' },
-  { name: 'watchers', group: 'watchers', title: 'PUT per second beside watchers', figure: 'perSecond' },
-  { name: 'ceilings', group: 'ceilings', title: 'The parts by themselves, per second', figure: 'perSecond' },
 ]
 
 export type DrawnChart = {

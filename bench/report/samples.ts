@@ -34,7 +34,7 @@ export type Figure = keyof typeof figures
 export type Sample = {
   readonly group: string
   readonly scenario: string
-  /** The name of the engine. In the group `ceilings`, the name of the measured part. */
+  /** The name of the engine. */
   readonly system: string
   readonly figures: Readonly<Partial<Record<Figure, number>>>
 }
