@@ -1,5 +1,8 @@
 // Opens a data directory of every released version with the current code. It must contain what that version
 // reported.
+//
+// Then the test deletes the state, and lets the node apply the log again. The new state must have the digest
+// that the release reported.
 
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

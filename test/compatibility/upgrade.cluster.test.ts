@@ -1,5 +1,8 @@
 // Upgrades a cluster from each released version, node by node, while clients use it. The clients must not
 // notice the upgrade, and all replicas must agree.
+//
+// Each version leads once while the other follows. The test kills the leader before it upgrades the last
+// node. If the cluster then switches to command version 9, the test kills the leader again.
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'

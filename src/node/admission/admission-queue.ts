@@ -4,6 +4,9 @@
 //
 // The queue consists of lanes, which are served round-robin. A lane holds one team's commands of one type. A
 // team is a tenant, and a subject is one logged-in user of a team.
+//
+// A `FairQueue` would not do, because it forgets a group as soon as no item waits. A lane keeps its place
+// until its admitted command is applied.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'

@@ -1,5 +1,15 @@
 // Runs the SDK's features in pairs on the same keys, through each network route and each disruptive event.
-// docs/internals/testing.md says what is checked.
+//
+// The run compares what the clients saw with the sequence of states in the store's history:
+//
+// - A write happens exactly once, or reports that it did not happen. This also holds if its caller aborts it.
+// - A write changes only its own field. A transaction changes all its keys at one revision.
+// - A read sees every acknowledged write. A mirror and a watch show exactly the state of their revision, and
+//   catch up.
+// - A lock has one holder, its fencing tokens grow, and its fence stops a write after the release.
+// - A leased key exists until the lease's signal aborts.
+// - A call fails only during the event, with a code that `events.ts` allows for that event.
+// - After the event every feature works again, and `close` leaves no key.
 
 import { afterAll, expect, it } from 'vitest'
 import { delayOf, drawOf, partNames, rounds, runSeed, seedsPerRound } from './run.ts'

@@ -1,5 +1,8 @@
 // `npm run replay`: runs the replay test over many seeds. With `--release COMMIT`, the second member runs
 // that released version.
+//
+// With an even seed, both sides use the release's rules, and their digests must be equal. With an odd seed,
+// today's code uses the newest rules, and clients must see no difference.
 
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'

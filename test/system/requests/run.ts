@@ -1,5 +1,8 @@
 // Runs the request generator: rounds of seeded requests against real nodes. Requests are sent one at a time,
 // and each is checked separately.
+//
+// A request must not end a node, get an undocumented response, or bypass a grant. A refused or unfinished
+// request must change nothing. After a round, no node may hold a watcher, a checkpoint or reserved memory.
 
 import assert from 'node:assert/strict'
 import { inspect } from 'node:util'

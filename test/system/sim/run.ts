@@ -1,5 +1,9 @@
 // Runs one seed of the simulator: bootstraps a cluster, lets clients use it while faults occur, heals it, and
 // checks all invariants.
+//
+// Many transactions of unknown outcome make a history too hard to check. So only clients that retry their
+// writes send transactions. The run counts the histories that are still too hard, and allows at most one in a
+// hundred.
 
 import { logEvents } from '../../../src/node/model/log-events.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'

@@ -1,5 +1,9 @@
 // Tells an outage, in which the cluster does not respond, from a wrong response. Only an outage can be
 // excused, by a machine that is too busy to run the cluster.
+//
+// A quorum is always up, so the run fails if an SDK call does not succeed within its 60 s. If the machine's
+// load is above four per core, the run only reports that outage. A crash or a repair always fails the run,
+// and so does a disruption that lasts over five minutes.
 
 import { availableParallelism, loadavg } from 'node:os'
 import { TrivetError } from '../../../src/sdk/index.ts'

@@ -1,6 +1,16 @@
 // Runs every row of the worst-case table at a small size and at ten times that size, and compares the counted
 // work (rule 22). Then it runs rows 20 times at once and in pairs, and counts the work that the write of a
 // bystander, an unrelated client, waits for.
+//
+// - A count must not grow with the node's size. A count in the row's `grows` may grow in proportion, and a
+//   count in `doubles` may double.
+// - The work in one turn of the event loop must not grow either, unless it is at most a third of the
+//   request's work. `neverPauses` marks the exceptions.
+// - A row that reads more on the larger node may retain 1.5 MiB of buffers between two turns, plus its
+//   `retains`. The probe counts what survives a garbage collection. It also shrinks pages and the overlay, so
+//   that a request fails if it keeps all values of a range.
+// - A row with `waitsForAdmission` may put four commands ahead of the bystander's write. Any other row may
+//   put all 20 ahead.
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'

@@ -1,5 +1,10 @@
 // Generates the fault schedule of a chaos run: which faults occur, on which nodes, and for how long. The same
 // seed gives the same steps.
+//
+// The next fault begins only when all nodes serve again, so that only one node has corrupt data at a time. A
+// fault that makes a node forget a promise always comes alone. For example, a log whose end was cut off looks
+// as if that end was never written. A second fault at that moment could destroy the only other copy of a
+// write.
 
 import { Random } from '../../simulator/random.ts'
 import { profileOf, type Range } from '../profiles.ts'

@@ -1,5 +1,15 @@
 // Tracks which machines have data faults and when they are repaired, and decides which further data faults
 // the cluster must withstand.
+//
+// While clients run, only faults that the guarantees cover are allowed:
+//
+// - A copy may be made at any time, even before or during an upgrade. It is restored without `--restored`
+//   only if every majority has a member that knows a later start of the node.
+// - Only lost logs, emptied directories, declared restores and lost machines may affect a majority. A voter
+//   counts as intact as soon as its `/readyz` says so.
+// - No data fault happens before all initial members have taken part in the bootstrap.
+// - Before command version 9, a machine gets at most one corrupt log or declared restore. No directory is
+//   emptied, and every restore is declared.
 
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Transcript } from '../../../../src/testing/simulator/transcript.ts'

@@ -1,5 +1,8 @@
 // Incidents from which a cluster may not recover without its operator. A run can end with one incident, after
 // the clients have stopped.
+//
+// After a restore without `--restored`, a read replica can differ from the voters. So the run compares the
+// rows only when the voters' log is as long as the replica's, and the cluster has been quiet for 6 s.
 
 import {
   type DirectoryCopy,

@@ -1,6 +1,11 @@
 // The simulated operator. It asks a random node what is wrong, and follows the advice until the cluster
 // serves. Beyond the findings, it knows only which machines are permanently lost, and which empty nodes the
 // cluster has failed to add.
+//
+// The run fails if the advice ends nowhere, loops, does needless harm, or lets two clusters serve. Once the
+// operator accepts a loss of data, the run stops checking Raft's invariants and stops recording the clients'
+// history. It still checks that no write is lost without a warning (`test/system/sim/checks/data-loss.ts`),
+// that all members have the same rows, and that no assertion fails.
 
 import type { Finding, ProblemCode, Step } from '../../../../src/protocol/diagnosis.ts'
 import { idsOf, type Machine } from '../../../../src/testing/simulator/machine.ts'
