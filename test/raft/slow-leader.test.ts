@@ -45,3 +45,17 @@ it('a follower takes over from a live leader, but only if it may campaign (rule 
   cluster.settle()
   expect(cluster.leader()).toBe('c')
 })
+
+it.each([
+  { isReceiving: false, ticks: 30 },
+  { isReceiving: true, ticks: 300 },
+])('a leader waits a bounded time for a log to grow (rule 14): %j', ({ isReceiving, ticks }) => {
+  const speeds = { isSlow: () => false, isFaster: () => true, isReceiving: () => isReceiving }
+  const cluster = clusterWithLeader({ tuning: { speeds } })
+  for (const to of ['b', 'c']) cluster.network.thin('a', to)
+  cluster.propose('a', bytes('one'))
+  cluster.run(ticks - 2)
+  expect(cluster.leader()).toBe('a')
+  cluster.run(4)
+  expect(cluster.leader()).toBe('b')
+})

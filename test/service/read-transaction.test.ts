@@ -1,6 +1,7 @@
 // Tests that transactions which only read stay out of the log, and answer as the log would.
 
 import { expect, it, vi } from 'vitest'
+import { operationLimits } from '../../src/protocol/rest.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { type ApiFixture, startApiFixture } from '../api/api-fixture.ts'
 import { secrets } from '../support/bootstrap.ts'
@@ -133,5 +134,16 @@ it('in a batch, returns a value that has outgrown its reserved memory', async ()
   })
   expect(await batch(fixture, [itemOf([[], [get('k')]])])).toMatchObject({
     results: [{ results: [{ value: btoa(body) }] }],
+  })
+})
+
+it('in a batch, counts its values against the limit of the response', async () => {
+  const fixture = await startApiFixture()
+  await fixture.as('PUT', '/v1/stores/carts/keys/k', { body: 'v'.repeat(100_000) })
+  const limits: { answerBytes: number } = operationLimits
+  using _limit = vi.spyOn(limits, 'answerBytes', 'get').mockReturnValue(250_000)
+  const read = itemOf([[], [get('k')]])
+  expect(await batch(fixture, [read, read, read])).toMatchObject({
+    results: [{ succeeded: true }, { succeeded: true }, { code: 'overloaded' }],
   })
 })
