@@ -8,11 +8,10 @@ import type { StateGuard } from './engine/state-guard.ts'
 import type { Histories } from './history/histories.ts'
 import type { DueRecord, ExpiredItems } from './model/commands.ts'
 import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
-import type { RangeReads } from './reads/range-reads.ts'
+import { findExpiredItems } from './reads/expired-items.ts'
 
 type GarbageFinderOptions = RowSource & {
   readonly appliedState: AppliedState
-  readonly rangeReads: RangeReads
   readonly guard: StateGuard
   readonly clock: Clock
   /** Returns the fraction of the overlay's limit that is in use. */
@@ -45,8 +44,12 @@ export class GarbageFinder {
    * milliseconds since the epoch.
    */
   async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
-    this.#options.guard.checkUsable()
-    return this.#options.rangeReads.findExpiredItems(now, limit)
+    const { database, overlay, clock, guard, appliedState } = this.#options
+    const { tokens, changes } = appliedState
+    guard.checkUsable()
+    return guard.readIfUsable(() =>
+      findExpiredItems({ database, overlay, clock, tokens, nextExpiry: changes.nextExpiry }, now, limit),
+    )
   }
 
   /** Yields pages of the records that expire at `now` or before. */

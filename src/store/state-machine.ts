@@ -188,7 +188,7 @@ export class StateMachine {
       checkpoints: this.#checkpoints,
     })
     const appliedState = this.#appliedState
-    const { stores, tokens, tombstones, audit } = appliedState
+    const { stores, tombstones, audit } = appliedState
     const readSources = {
       ...sharedOptions,
       overlay: rowWriter.overlay,
@@ -202,8 +202,6 @@ export class StateMachine {
     const rangeReads = new RangeReads({
       ...readSources,
       appliedState,
-      tokens,
-      nextExpiry: appliedState.changes.nextExpiry,
       maxPinnedBytes: options.maxPinnedBytes ?? 256 * 1024 * 1024,
     })
     this.#rangeReads = rangeReads
@@ -216,7 +214,7 @@ export class StateMachine {
     })
     this.catalog = new Catalog(appliedState)
     const usedOverlayFraction = () => rowWriter.overlay.bytes / this.#applier.maxUnflushedBytes
-    this.garbage = new GarbageFinder({ ...readSources, appliedState, rangeReads, usedOverlayFraction })
+    this.garbage = new GarbageFinder({ ...readSources, appliedState, usedOverlayFraction })
     const { readAhead, slowReads } = this.#applier
     this.costs = new CommandCosts({ ...readSources, appliedState, readAhead, slowReads })
   }

@@ -1,16 +1,13 @@
-// Reads ranges of keys, and the records that are due to expire.
+// Reads ranges of keys.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { raceWithAbort } from '../../runtime/abort.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
-import { TimeSlice } from '../../runtime/yielding.ts'
 import type { AppliedState } from '../apply/apply.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
-import type { KeyValuePair } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { copyOverlayRowsInRanges } from '../engine/pages.ts'
-import type { DueRecord, ExpiredItems } from '../model/commands.ts'
-import { expiryCutoff, type NextExpiryTracker } from '../model/expiry.ts'
+import { expiryCutoff } from '../model/expiry.ts'
 import type { ItemTypeForQuery } from '../model/items.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import {
@@ -23,9 +20,7 @@ import {
 } from '../model/reads.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
 import { readMeta } from '../snapshots/verify.ts'
-import type { TokenTable } from '../tables/tokens.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import { type KeyReadsOptions, keyPrefixOf, noSuchStoreError, requireKeyPrefix } from './key-reads.ts'
 import { type Page, rowRange } from './list.ts'
@@ -36,8 +31,6 @@ type RangeReadsOptions = KeyReadsOptions & {
   /** Throws if the state has failed or is closing. */
   readonly checkUsable: () => void
   readonly maxPinnedBytes: number
-  readonly tokens: TokenTable
-  readonly nextExpiry: NextExpiryTracker
   readonly appliedState: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
@@ -233,80 +226,6 @@ export class RangeReads {
     })
     return new RangeView(database, viewedRanges, visibility)
   }
-
-  async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
-    const { runGuardedRead, tokens, nextExpiry } = this.#options
-    return runGuardedRead(async () => {
-      const records = nextExpiry.earliestExpiry > now ? [] : await this.#readExpiredRecords(now, limit)
-      const expiredItems: {
-        readonly expires: number
-        readonly record?: DueRecord
-        readonly token?: string
-      }[] = [
-        ...tokens.expiredSecrets(now, limit).map(({ expires, hash }) => ({ expires, token: hash })),
-        ...records.map(({ expires, store, key, revision }) => ({
-          expires,
-          record: { store, key, revision },
-        })),
-      ]
-      const earliestItems = expiredItems.sort((left, right) => left.expires - right.expires).slice(0, limit)
-      return {
-        records: earliestItems.flatMap(({ record }) => (record === undefined ? [] : [record])),
-        tokens: earliestItems.flatMap(({ token }) => (token === undefined ? [] : [token])),
-      }
-    })
-  }
-
-  /**
-   * Returns up to `limit` expired records, earliest first. It includes unwritten rows, so it need not wait
-   * for a batch.
-   */
-  async #readExpiredRecords(now: number, limit: number): Promise<readonly ExpiryRow[]> {
-    const { database, overlay, nextExpiry, clock } = this.#options
-    const finishScan = nextExpiry.beginScan()
-    const unflushedRows = overlay.unflushedRowsWithin(
-      rowName(expiryIndexRange.gte),
-      rowName(expiryIndexRange.lt),
-    )
-    // A row that is deleted in the overlay may still be in LevelDB, and then uses up a place in the result.
-    // So one extra row is read for each such delete. One more row tells when the next record expires.
-    const maxRows = limit + unflushedRows.filter(({ value }) => value === undefined).length + 1
-    const storedRows = await database.lock.read(() =>
-      database.iterator({ ...expiryIndexRange, limit: maxRows }).all(),
-    )
-    const earliestExpiries = await new TimeSlice(clock).runSteps(
-      mergeEarliestExpiries(storedRows, unflushedRows, limit + 1),
-    )
-    finishScan(earliestExpiries[0]?.expires ?? Number.POSITIVE_INFINITY)
-    return earliestExpiries.filter(({ expires }) => expires <= now).slice(0, limit)
-  }
-}
-
-/**
- * Merges stored and unwritten rows of the expiry index, and returns the first `limit`. Both lists are sorted
- * by time of expiry. For equal keys the unwritten row wins.
- */
-function* mergeEarliestExpiries(
-  storedRows: readonly KeyValuePair[],
-  unflushedRows: readonly Row[],
-  limit: number,
-): Generator<void, ExpiryRow[]> {
-  const earliestExpiries: ExpiryRow[] = []
-  let storedIndex = 0
-  let unflushedIndex = 0
-  for (let step = 1; earliestExpiries.length < limit; step++) {
-    const storedRow = storedRows[storedIndex]
-    const unflushedRow = unflushedRows[unflushedIndex]
-    const order =
-      storedRow && unflushedRow ? Buffer.compare(storedRow[0], unflushedRow.key) : storedRow ? -1 : 1
-    const [key, value] = order < 0 && storedRow ? storedRow : [unflushedRow?.key, unflushedRow?.value]
-    if (key === undefined) break
-    if (order <= 0) storedIndex += 1
-    if (order >= 0) unflushedIndex += 1
-    if (value !== undefined) earliestExpiries.push(decodeExpiry(key, value))
-    if (step % 1024 === 0) yield
-  }
-  return earliestExpiries
 }
 
 function tooSlowError(): TrivetError {
