@@ -48,20 +48,21 @@ export class GarbageFinder {
     const { tokens, changes } = appliedState
     guard.checkUsable()
     return guard.readIfUsable(() =>
-      findExpiredItems({ database, overlay, clock, tokens, nextExpiry: changes.nextExpiry }, now, limit),
+      findExpiredItems({ database, overlay, clock, tokens, nextExpiries: changes.nextExpiries }, now, limit),
     )
   }
 
   /** Yields pages of the records that expire at `now` or before. */
   async *expiredRecordPages(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
-    const pages = dueRecords(this.#options, now, query)
+    const { earliestExpiry } = this.#options.appliedState.changes.nextExpiries
+    const pages = dueRecords(this.#options, { earliestExpiry, now }, query)
     const readNextPage = () => this.#options.guard.readIfUsable(() => pages.next())
     for (let page = await readNextPage(); page.done !== true; page = await readNextPage()) yield page.value
   }
 
   /** Returns how many records with an expiry were written since the last call. */
   takeTtlWriteCount(): number {
-    return this.#options.appliedState.changes.nextExpiry.takeWriteCount()
+    return this.#options.appliedState.changes.nextExpiries.takeWriteCount()
   }
 
   /** The number of records that were written since the state was opened. */

@@ -5,7 +5,7 @@ import { DeadRowTracker } from '../engine/dead-rows.ts'
 import type { RowWriter } from '../engine/digest.ts'
 import type { RowLocation } from '../engine/overlay.ts'
 import { type Histories, historyBytesOfDelete, keepsHistory, needsSeparateRow } from '../history/histories.ts'
-import { isExpired, NextExpiryTracker } from '../model/expiry.ts'
+import { isExpired } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
 import type { ChangeInfo, ChangeType } from '../model/history.ts'
 import type { NewRecord } from '../model/operations.ts'
@@ -16,6 +16,7 @@ import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { encodeExpiry, keySizeOfRecord, storeNumberOfRecord } from '../rows/rows.ts'
 import { findHidingTombstone, isInAnyTombstoneRange, nameRangeOf, unionOfRanges } from '../rows/tombstone.ts'
+import { NextExpiries } from '../tables/next-expiries.ts'
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import { estimateLegacyDeleteCost } from './legacy/range-deletes.ts'
@@ -113,7 +114,7 @@ export function* prepareChanges(changes: RevisionChanges): Generator<void, Prepa
 }
 
 export class RecordChanges {
-  readonly nextExpiry = new NextExpiryTracker()
+  readonly nextExpiries = new NextExpiries()
   readonly deadRows = new DeadRowTracker()
   /** The number of records that were written since the state was opened. */
   writtenKeyCount = 0
@@ -432,7 +433,7 @@ export class RecordChanges {
     const rowForHistory =
       isRecordedInHistory && before ? this.#storedValues.rowOfReplacedRecord(location, before) : undefined
     const previousHash = this.#rowWriter.replace(location, row, before?.row)
-    this.#updateExpiryIndex(key, before, after)
+    this.#updateExpiryIndex(location, before, after)
     if (before === undefined) return undefined
     const bytes = recordSize(before.contentType, before.size)
     const freedBytes =
@@ -451,16 +452,24 @@ export class RecordChanges {
     )
   }
 
-  #updateExpiryIndex(key: Buffer, before: PreviousRecord | undefined, after: NewRecord | undefined): void {
+  #updateExpiryIndex(
+    { key, name: recordName }: Mutation['location'],
+    before: PreviousRecord | undefined,
+    after: NewRecord | undefined,
+  ): void {
     if (before?.expires === after?.expires && before?.revision === after?.revision) return
     if (before?.expires !== undefined) {
       const oldExpiryRow = encodeExpiry(key, before.expires, before.revision)
       const name = rowName(oldExpiryRow.key)
-      this.deadRows.add(name, name.length + oldExpiryRow.value.length)
+      // A moved expiry is left to LevelDB like any overwrite, or sessions would cause a compaction in every round.
+      if (after?.expires === undefined) {
+        this.deadRows.add(name, name.length + oldExpiryRow.value.length)
+        this.nextExpiries.recordChange(recordName, undefined)
+      }
       this.#rowWriter.remove(name, hashRow(oldExpiryRow.key, oldExpiryRow.value))
     }
     if (after?.expires === undefined) return
-    this.nextExpiry.recordWrite(after.expires)
+    this.nextExpiries.recordChange(recordName, { expires: after.expires, revision: after.revision })
     const newExpiryRow = encodeExpiry(key, after.expires, after.revision)
     this.#rowWriter.add(
       rowName(newExpiryRow.key),

@@ -6,7 +6,7 @@ import { TimeSlice } from '../../runtime/yielding.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { DueRecord } from '../model/commands.ts'
 import { rowName } from '../rows/record.ts'
-import { decodeExpiry, expiryRangeUntil, recordKey } from '../rows/rows.ts'
+import { decodeExpiry, expiryRange, recordKey } from '../rows/rows.ts'
 
 /** `excluded` lists the records to skip, because their removal is already proposed. */
 export type DueRecordsQuery = { readonly excluded: readonly DueRecord[]; readonly pageSize: number }
@@ -17,13 +17,13 @@ export type DueRecordsQuery = { readonly excluded: readonly DueRecord[]; readonl
  */
 export async function* dueRecords(
   source: Parameters<typeof rowsWithin>[0] & { readonly clock: Clock },
-  now: number,
+  { earliestExpiry, now }: { readonly earliestExpiry: number; readonly now: number },
   { excluded, pageSize }: DueRecordsQuery,
 ): AsyncGenerator<readonly DueRecord[], void> {
   const excludedNames = new Set(excluded.map(nameOf))
   const timeSlice = new TimeSlice(source.clock)
   const page: DueRecord[] = []
-  for await (const rows of rowsWithin(source, expiryRangeUntil(now))) {
+  for await (const rows of rowsWithin(source, expiryRange(earliestExpiry, now))) {
     for (const row of rows) {
       const { store, key, revision } = decodeExpiry(row.key, row.value)
       const record = { store, key, revision }

@@ -6,14 +6,14 @@ import type { KeyValuePair } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { RowSource } from '../engine/pages.ts'
 import type { DueRecord, ExpiredItems } from '../model/commands.ts'
-import type { NextExpiryTracker } from '../model/expiry.ts'
 import { rowName } from '../rows/record.ts'
-import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
+import { decodeExpiry, type ExpiryRow, expiryRange } from '../rows/rows.ts'
+import type { NextExpiries, ScannedExpiries } from '../tables/next-expiries.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 
 type ExpirySource = RowSource & {
   readonly tokens: TokenTable
-  readonly nextExpiry: NextExpiryTracker
+  readonly nextExpiries: NextExpiries
   readonly clock: Clock
 }
 
@@ -22,8 +22,8 @@ export async function findExpiredItems(
   now: number,
   limit: number,
 ): Promise<ExpiredItems> {
-  const { tokens, nextExpiry } = source
-  const records = nextExpiry.earliestExpiry > now ? [] : await readExpiredRecords(source, now, limit)
+  const { tokens, nextExpiries } = source
+  const records = await nextExpiries.findExpired(now, limit, (start) => scanIndex(source, start, limit))
   const expiredItems: {
     readonly expires: number
     readonly record?: DueRecord
@@ -42,32 +42,22 @@ export async function findExpiredItems(
   }
 }
 
-/**
- * Returns up to `limit` expired records, earliest first. It includes unwritten rows, so it need not wait
- * for a batch.
- */
-async function readExpiredRecords(
-  source: ExpirySource,
-  now: number,
+/** Reads the expiry index from the time `start`. It includes unwritten rows, so it need not wait for a batch. */
+async function scanIndex(
+  { database, overlay, clock }: ExpirySource,
+  start: number,
   limit: number,
-): Promise<readonly ExpiryRow[]> {
-  const { database, overlay, nextExpiry, clock } = source
-  const finishScan = nextExpiry.beginScan()
-  const unflushedRows = overlay.unflushedRowsWithin(
-    rowName(expiryIndexRange.gte),
-    rowName(expiryIndexRange.lt),
-  )
+): Promise<ScannedExpiries> {
+  const range = expiryRange(start)
+  const unflushedRows = overlay.unflushedRowsWithin(rowName(range.gte), rowName(range.lt))
   // A row that is deleted in the overlay may still be in LevelDB, and then uses up a place in the result.
   // So one extra row is read for each such delete. One more row tells when the next record expires.
   const maxRows = limit + unflushedRows.filter(({ value }) => value === undefined).length + 1
-  const storedRows = await database.lock.read(() =>
-    database.iterator({ ...expiryIndexRange, limit: maxRows }).all(),
-  )
-  const earliestExpiries = await new TimeSlice(clock).runSteps(
+  const storedRows = await database.lock.read(() => database.iterator({ ...range, limit: maxRows }).all())
+  const rows = await new TimeSlice(clock).runSteps(
     mergeEarliestExpiries(storedRows, unflushedRows, limit + 1),
   )
-  finishScan(earliestExpiries[0]?.expires ?? Number.POSITIVE_INFINITY)
-  return earliestExpiries.filter(({ expires }) => expires <= now).slice(0, limit)
+  return { rows, end: rows[limit]?.expires ?? Number.POSITIVE_INFINITY }
 }
 
 /**

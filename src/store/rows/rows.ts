@@ -264,11 +264,13 @@ export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = t
 ).decode
 
 /** The key range of the whole expiry index, which is sorted by time of expiry. */
-export const expiryIndexRange = tableRange('expiries')
-
-/** The key range of the expiry index for records that expire at or before `time`. */
-export function expiryRangeUntil(time: number): { readonly gte: Buffer; readonly lt: Buffer } {
-  return { gte: expiryIndexRange.gte, lt: encode(u48, Math.min(time, maxExpiryTime) + 1, [tables.expiries]) }
+/** The key range of the expiry index for records that expire from `first` to `last`, inclusive. */
+export function expiryRange(
+  first: number,
+  last = maxExpiryTime,
+): { readonly gte: Buffer; readonly lt: Buffer } {
+  const boundAt = (time: number) => encode(u48, Math.min(time, maxExpiryTime + 1), [tables.expiries])
+  return { gte: boundAt(first), lt: last < maxExpiryTime ? boundAt(last + 1) : tableRange('expiries').lt }
 }
 
 /** The content of the metadata row: the values of the replicated state that belong to no table. */

@@ -1,9 +1,10 @@
 // Tests that dense deletes are found and compacted, also on a busy node, and that sparse deletes are left alone.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeadRowTracker } from '../../../src/store/engine/dead-rows.ts'
+import type { LevelTables } from '../../../src/store/engine/level.ts'
 import type { KeySpan } from '../../../src/store/leveldb/compaction-steps.ts'
 import { tableRange } from '../../../src/store/rows/rows.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -46,3 +47,15 @@ it.each(['deleted', 'expired'])(
     })
   },
 )
+
+it('saves that move a TTL, as those of sessions do, leave nothing to compact', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  let now = 0
+  const machine = await testStates.open(level, { clock: { ...realClock, monotonic: () => now } })
+  await machine.state.verifyRows()
+  await machine.run(...Array.from({ length: 2000 }, (_, n) => ({ ...set('ann', `${n}`), ttl: 60_000 + n })))
+  const measureSpan = vi.spyOn(level.tables as LevelTables, 'bytesIn')
+  for (now of [10_000, 11_000]) machine.state.maintain({ isLow: false, freeBytes: 2 ** 40 })
+  expect(measureSpan).not.toHaveBeenCalled()
+})
