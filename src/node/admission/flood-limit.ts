@@ -18,7 +18,7 @@ const guaranteedCalls = 256
 const normalDelayMs = 400
 
 /**
- * Refusals begin only when the delay reaches this fraction of a call's time, so that a burst or a stall that fits
+ * Refusals begin only when the delay reaches this fraction of a call's time, so that a burst that fits
  * fails no write. At twice the capacity, a new call waits about twice as long as the delay.
  */
 const burstTimeFraction = 0.45
@@ -28,6 +28,9 @@ const burstTimeFraction = 0.45
  * `normalDelayMs`, until none of its calls was refused for `endsAfterMs`.
  */
 const lastingFlood = { minDelayMs: 2000, endsAfterMs: 5000 } as const
+
+/** A flood delays apply step by step. A jump from the normal delay to this one is a stall. */
+const minStallMs = 1800
 
 /** All refusals share one error, because a stack trace would make a refusal cost as much as a write. */
 const floodError = new TrivetError(
@@ -42,6 +45,11 @@ export class FloodLimit {
   /** Calls that have ended without an outcome still count, or clients that give up early could fill the log. */
   readonly #abandonedCalls = new Set<{ readonly team: string; readonly endedAt: number }>()
   readonly #floodEndsAtByTeam = new Map<string, number>()
+  /**
+   * The delay before this time was a stall, which says nothing about the load. Undefined until a call ends while
+   * apply is behind, because a stall may still go on.
+   */
+  #stallEndedAt: number | undefined
 
   constructor(options: FloodLimitOptions) {
     this.#options = options
@@ -51,8 +59,9 @@ export class FloodLimit {
   refuse(team: string, deadline: number): TrivetError | undefined {
     if ((this.#openCallsByTeam.get(team) ?? 0) < guaranteedCalls) return undefined
     const now = this.#options.clock.monotonic()
-    const delayMs = this.#options.applyDelayMs()
     const isFlooding = this.#floodEndsAtByTeam.has(team)
+    const fullDelayMs = this.#options.applyDelayMs()
+    const delayMs = isFlooding ? fullDelayMs : Math.min(fullDelayMs, now - (this.#stallEndedAt ?? now))
     if (delayMs <= Math.max(normalDelayMs, isFlooding ? 0 : burstTimeFraction * (deadline - now)))
       return undefined
     if (isFlooding || delayMs >= lastingFlood.minDelayMs)
@@ -63,15 +72,24 @@ export class FloodLimit {
   /** Counts a proposed call as open. */
   track(team: string, proposal: Promise<CommandResults>): void {
     this.#count(team, 1)
-    const abandon = () => this.#abandonedCalls.add({ team, endedAt: this.#options.clock.monotonic() })
     void proposal.then(
-      (results) => (results.some(isOutcomeUnknown) ? abandon() : this.#count(team, -1)),
-      abandon,
+      (results) => this.#end(team, { isAbandoned: results.some(isOutcomeUnknown) }),
+      () => this.#end(team, { isAbandoned: true }),
     )
+  }
+
+  #end(team: string, { isAbandoned }: { readonly isAbandoned: boolean }): void {
+    const { clock, applyDelayMs } = this.#options
+    const delayMs = applyDelayMs()
+    if (delayMs > normalDelayMs)
+      this.#stallEndedAt ??= delayMs >= minStallMs ? clock.monotonic() : Number.NEGATIVE_INFINITY
+    if (isAbandoned) this.#abandonedCalls.add({ team, endedAt: clock.monotonic() })
+    else this.#count(team, -1)
   }
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
+    if (this.#options.applyDelayMs() <= normalDelayMs) this.#stallEndedAt = undefined
     for (const [team, endsAt] of this.#floodEndsAtByTeam)
       if (endsAt <= now) this.#floodEndsAtByTeam.delete(team)
     for (const call of this.#abandonedCalls) {

@@ -95,7 +95,10 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20, msPerClockRead
     Promise.all(
       Array.from({ length: count }, (_, n) => execute([set(`${n}`, '')], { keyCount: 1000, ...options })),
     )
-  return { control, progress, proposed, inLog, caughtUp, execute, apply, load }
+  const setTime = (time: number) => {
+    now = time
+  }
+  return { control, setTime, progress, proposed, inLog, caughtUp, execute, apply, load }
 }
 
 describe('a call with expensive commands', () => {
@@ -599,10 +602,14 @@ describe('a flood of bulk writes', () => {
 })
 
 describe('a flood of small writes', () => {
-  function flooded(delayMs: number, calls = 256) {
+  async function flooded(delayMs: number, calls = 256) {
     const node = setUp()
-    void node.load(calls, { keyCount: 1 })
+    node.setTime(-10_000)
+    void node.load(calls + 1, { keyCount: 1 })
     node.progress.delayMs = delayMs
+    // A call has ended late long ago, so the delay is no stall.
+    await node.apply()
+    node.setTime(0)
     const admits = (command: Command = set('k', ''), options: Partial<WaitOptions> = {}) => {
       const before = node.proposed.length
       void node.execute([command], options)
@@ -619,13 +626,13 @@ describe('a flood of small writes', () => {
     { calls: 256, delayMs: 400, deadline: 100, isAdmitted: true },
   ])(
     'is refused by its open calls and the delay of apply: %j',
-    ({ calls, delayMs, deadline, isAdmitted }) => {
-      expect(flooded(delayMs, calls).admits(undefined, { deadline })).toBe(isAdmitted)
+    async ({ calls, delayMs, deadline, isAdmitted }) => {
+      expect((await flooded(delayMs, calls)).admits(undefined, { deadline })).toBe(isAdmitted)
     },
   )
 
   it('is held to a short delay, until nothing was refused for 5 s', async () => {
-    const { progress, apply, admits } = flooded(3000, 300)
+    const { progress, apply, admits } = await flooded(3000, 300)
     expect(admits()).toBe(false)
     progress.delayMs = 401
     expect(admits()).toBe(false)
@@ -633,8 +640,8 @@ describe('a flood of small writes', () => {
     expect(admits()).toBe(true)
   })
 
-  it('is not held to a short delay because of an impatient call, or of another team', () => {
-    const { progress, admits } = flooded(1000)
+  it('is not held to a short delay because of an impatient call, or of another team', async () => {
+    const { progress, admits } = await flooded(1000)
     expect([admits(undefined, { deadline: 1000 }), admits()]).toEqual([false, true])
     progress.delayMs = 3000
     for (let n = 0; n <= 256; n++) expect(admits(set('k', '', { token: 'ann' }))).toBe(n < 256)
@@ -643,22 +650,24 @@ describe('a flood of small writes', () => {
   })
 
   it('gets the room of an applied call back', async () => {
-    const { apply, admits } = flooded(3000)
+    const { apply, admits } = await flooded(3000)
     await apply()
     expect([admits(), admits()]).toEqual([true, false])
   })
 
   it('counts a call whose client has hung up until apply has passed it', async () => {
-    const limit = new FloodLimit({ applyDelayMs: () => 3000, clock: { monotonic: () => 0 } })
+    let now = 0
+    const limit = new FloodLimit({ applyDelayMs: () => 3000, clock: { monotonic: () => now } })
     for (let n = 0; n < 256; n++) limit.track('shop', Promise.reject(new Error('hung up')))
     await nextTurn()
+    now = 2999
     expect(limit.refuse('shop', 5000)).toBeDefined()
     limit.tick(3000)
     expect(limit.refuse('shop', 5000)).toBeUndefined()
   })
 
-  it('costs no other team a write, and its own team no lease or lock', () => {
-    const { admits } = flooded(3000)
+  it('costs no other team a write, and its own team no lease or lock', async () => {
+    const { admits } = await flooded(3000)
     const token = tokens.admin.hash
     const touch = (key: string): Command => ({
       type: 'touch',
@@ -680,7 +689,7 @@ describe('a flood of small writes', () => {
   })
 
   it('gets the room of a call with an unknown outcome back only when apply has passed that call', async () => {
-    const { control, apply, admits } = flooded(3000)
+    const { control, apply, admits } = await flooded(3000)
     await apply(0, new TrivetError('outcome-unknown', ''))
     control.tick(2999)
     expect(admits()).toBe(false)

@@ -12,13 +12,18 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms))
 }
 
-async function withCapacity(keysPerSecond: number, test: (cluster: Cluster) => Promise<void>): Promise<void> {
+async function withCapacity(
+  keysPerSecond: number,
+  test: (cluster: Cluster, stallApply: (ms: number) => void) => Promise<void>,
+): Promise<void> {
+  let stall: Promise<void> | undefined
   const { apply } = StateMachine.prototype
   using _slowApply = vi.spyOn(StateMachine.prototype, 'apply').mockImplementation(async function (
     this: StateMachine,
     entries,
     isAwaited,
   ) {
+    await stall
     const allCommands = []
     for (const entry of entries) {
       const commands = await apply.call(this, [entry], isAwaited)
@@ -32,7 +37,11 @@ async function withCapacity(keysPerSecond: number, test: (cluster: Cluster) => P
     return allCommands
   })
   const tokens = [{ name: 'other', stores: ['default'] }]
-  await simulate({ seed: 1, nodes: 1, tokens, timeout: '10m' }, test)
+  await simulate({ seed: 1, nodes: 1, tokens, timeout: '10m' }, (cluster) =>
+    test(cluster, (ms) => {
+      stall = sleep(ms)
+    }),
+  )
 }
 
 function put({ endpoints, token }: Cluster, key: string, secret = token): Promise<Response> {
@@ -79,6 +88,15 @@ it('a burst of plain writes that fits into their timeout succeeds', () =>
   withCapacity(150, async (cluster) => {
     const burst = await offer({ perSecond: 300, seconds: 3 }, (n) => put(cluster, `${n}`).then(outcomeOf))
     expect(new Set(burst)).toEqual(new Set(['done']))
+  }))
+
+it('stalls of apply that fit into the timeout fail no plain write', () =>
+  withCapacity(1000, async (cluster, stallApply) => {
+    for (const stallMs of [3000, 4000]) {
+      stallApply(stallMs)
+      const writes = await offer({ perSecond: 100, seconds: 5 }, (n) => put(cluster, `${n}`).then(outcomeOf))
+      expect(new Set(writes)).toEqual(new Set(['done']))
+    }
   }))
 
 it('at twice the capacity, clients of the SDK get most of it, and few outcomes are unknown', () =>
