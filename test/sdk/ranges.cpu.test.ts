@@ -3,9 +3,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { z } from 'zod'
-import { connect } from '../../src/sdk/index.ts'
+import { connect, type Store } from '../../src/sdk/index.ts'
 import { simulate } from '../../src/testing/index.ts'
 import { inVirtualTime } from '../support/virtual-time.ts'
+
+/** Only JavaScript can pass a string. */
+const prefix = 'cart/' as never
 
 it('every read of a range takes a string as its prefix, and refuses a number or a list', () =>
   simulate({ nodes: 1 }, async (cluster) => {
@@ -14,23 +17,37 @@ it('every read of a range takes a string as its prefix, and refuses a number or 
     const plain = client.store('shop')
     const stores = [plain, plain.typed(z.number())]
     const watches = stores.map(async (store) => {
-      for await (const event of store.watch('cart/')) if (event.type === 'set') return [event]
+      for await (const event of store.watch(prefix)) if (event.type === 'set') return [event]
       return []
     })
     await plain.setJson('account', 1)
     await plain.setJson('cart/7', 2)
     const all = (items: AsyncIterable<object>) => Array.fromAsync(items)
-    const listings = [...watches, all(plain.children('cart/')), all(plain.changedKeys('cart/'))]
+    const listings = [...watches, all(plain.children(prefix)), all(plain.changedKeys(prefix))]
     for (const store of stores) {
-      listings.push(all(store.entries('cart/')), all(store.history('cart/')))
-      expect(await Array.fromAsync(store.getKeys('cart/'))).toEqual(['cart/7'])
-      expect(await store.list('cart/')).toMatchObject({ entries: [{ key: 'cart/7' }] })
-      expect(await store.count('cart/')).toMatchObject({ count: 1 })
-      expect([...(await store.mirror('cart/')).keys()]).toEqual(['7'])
+      listings.push(all(store.entries(prefix)), all(store.history(prefix)))
+      expect(await Array.fromAsync(store.getKeys(prefix))).toEqual(['cart/7'])
+      expect(await store.list(prefix)).toMatchObject({ entries: [{ key: 'cart/7' }] })
+      expect(await store.count(prefix)).toMatchObject({ count: 1 })
+      expect([...(await store.mirror(prefix as object)).keys()]).toEqual(['7'])
       for (const range of [7, ['cart']])
         await expect(store.list(range as never)).rejects.toMatchObject({ field: 'prefix' })
     }
     for (const listing of listings) expect(await listing).toMatchObject([{ key: 'cart/7' }])
+  }))
+
+it('a typed view and a restore take a string as their prefix, and a wrapper can spread its options', () =>
+  simulate({ nodes: 1 }, async (cluster) => {
+    const client = cluster.client()
+    const store = client.store('default')
+    await store.setJson('account', 1)
+    await store.typed(z.number(), prefix).set('7', 2)
+    const headers = { authorization: `Bearer ${cluster.token}` }
+    const backup = await (await fetch(`${cluster.endpoints[0]}/v1/backup`, { headers })).bytes()
+    await store.deleteMany(['account', 'cart/7'])
+    await store.restore(backup, prefix)
+    const getKeys: Store['getKeys'] = (options) => store.getKeys({ limit: 10, ...options })
+    expect(await Array.fromAsync(getKeys())).toEqual(['cart/7'])
   }))
 
 it.each([

@@ -101,9 +101,9 @@ export interface StoreHistory {
    * for await (const { type, by } of store.history({ key: 'config', from: '1h' })) console.log(type, by)
    * ```
    */
-  history(options?: HistoryOptions | string): AsyncIterable<HistoryChange>
+  history(options?: HistoryOptions): AsyncIterable<HistoryChange>
   /** Yields one result for each key that has changed since `from`, ordered by key. */
-  changedKeys(options?: ChangedKeysOptions | string): AsyncIterable<ChangedKey>
+  changedKeys(options?: ChangedKeysOptions): AsyncIterable<ChangedKey>
   /**
    * Removes all earlier values of a key from the history, and resolves with their number. The current value
    * stays. Only for admins.

@@ -208,7 +208,8 @@ export function checkOptions<Name extends CallName, Options extends object>(
 
 /**
  * Returns the options of a read of a range, where a string stands for the prefix. Throws `invalid-request` for a
- * number or a list, because the read would otherwise cover the whole store.
+ * number or a list, because the read would otherwise cover the whole store. The public types allow no string,
+ * because a wrapper of a store could then no longer spread its options.
  */
 export function rangeOptionsOf<Options extends { readonly prefix?: unknown }>(
   range: Options | string,

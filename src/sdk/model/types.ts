@@ -354,7 +354,7 @@ export interface KeyValueStore {
    * for await (const key of store.getKeys({ prefix: 'cart/' })) console.log(key)
    * ```
    */
-  getKeys(options?: KeysOptions | string): AsyncIterable<string>
+  getKeys(options?: KeysOptions): AsyncIterable<string>
   /**
    * Like `getKeys`, but yields entries with their values.
    *
@@ -362,7 +362,7 @@ export interface KeyValueStore {
    * for await (const entry of store.entries({ prefix: 'cart/' })) console.log(entry.key, entry.json())
    * ```
    */
-  entries(options?: KeysOptions | string): AsyncIterable<Entry>
+  entries(options?: KeysOptions): AsyncIterable<Entry>
   /**
    * Reads one page of entries, in the byte order of their keys. Rejects with `invalid-cursor` for the cursor
    * of another listing.
@@ -371,7 +371,7 @@ export interface KeyValueStore {
    * const page = await store.list({ prefix: 'cart/', limit: 50, cursor })
    * ```
    */
-  list(options?: ListOptions | string): Promise<Page>
+  list(options?: ListOptions): Promise<Page>
   /**
    * Resolves with one value for each key, in order, and with undefined for each missing key. All values are
    * from one revision, unless `atomic` is false.
@@ -432,5 +432,5 @@ export interface KeyValueStore {
    * }
    * ```
    */
-  watch(options?: WatchOptions | string): AsyncIterable<WatchEvent>
+  watch(options?: WatchOptions): AsyncIterable<WatchEvent>
 }

@@ -318,14 +318,14 @@ export class TypedStore<Input, Output = Input> {
   }
 
   /** Like `Store.getKeys`. `prefix`, `start` and `end` refer to keys without the prefix of this view. */
-  async *getKeys(range: KeysOptions | string = {}): AsyncGenerator<string, void, undefined> {
+  async *getKeys(range: KeysOptions = {}): AsyncGenerator<string, void, undefined> {
     const options = rangeOptionsOf(range)
     const keys = listWithoutLocks((query) => this.#store.getKeys(query), this.#withPrefixedRange(options))
     for await (const key of keys) yield key.slice(this.#prefix.length)
   }
 
   async *entries(
-    range: (KeysOptions & OnInvalidOptions) | string = {},
+    range: KeysOptions & OnInvalidOptions = {},
   ): AsyncGenerator<TypedEntry<Output>, void, undefined> {
     const { onInvalid, ...options } = rangeOptionsOf(range)
     const entries = listWithoutLocks((query) => this.#store.entries(query), this.#withPrefixedRange(options))
@@ -339,7 +339,7 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.list`. If locks or invalid values are left out, a page may have fewer entries than `limit`,
    * or none, and still have a cursor.
    */
-  async list(range: (ListOptions & OnInvalidOptions) | string = {}): Promise<Page<TypedEntry<Output>>> {
+  async list(range: ListOptions & OnInvalidOptions = {}): Promise<Page<TypedEntry<Output>>> {
     const { onInvalid, ...options } = rangeOptionsOf(range)
     const page = await this.#store.list(this.#withPrefixedRange(options))
     const entries = await Promise.all(
@@ -351,7 +351,7 @@ export class TypedStore<Input, Output = Input> {
   }
 
   /** Counts keys without reading their values, so invalid values count too. */
-  async count(range: CountOptions | string = {}): Promise<KeyCount> {
+  async count(range: CountOptions = {}): Promise<KeyCount> {
     const options = rangeOptionsOf(range)
     const count = await countWithoutLocks(
       (query) => this.#store.count(query),
@@ -363,7 +363,7 @@ export class TypedStore<Input, Output = Input> {
 
   /** Like `Store.history`. A value from before a change of the schema may be invalid: see `onInvalid`. */
   async *history(
-    range: (HistoryOptions & OnInvalidOptions) | string = {},
+    range: HistoryOptions & OnInvalidOptions = {},
   ): AsyncGenerator<TypedChange<Output>, void, undefined> {
     const { onInvalid, ...options } = rangeOptionsOf(range)
     const selection =
@@ -390,7 +390,7 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.watch`. If the watch hides the last change of a revision, such as a lock's key, it yields a
    * `progress` event instead.
    */
-  watch(range: (WatchOptions & OnInvalidOptions) | string = {}): AsyncIterable<TypedWatchEvent<Output>> {
+  watch(range: WatchOptions & OnInvalidOptions = {}): AsyncIterable<TypedWatchEvent<Output>> {
     const { onInvalid, ...options } = rangeOptionsOf(range)
     const addPrefix = (names: WatchOptions['key']) =>
       [names ?? []].flat().map((name) => prefixedKey(this.#prefix, name))
@@ -408,7 +408,7 @@ export class TypedStore<Input, Output = Input> {
    * Like `Store.mirror` with this schema. The mirror's keys include neither this view's prefix nor the option
    * `prefix`.
    */
-  async mirror(range: MirrorOptions | string = {}): Promise<Mirror<Output>> {
+  async mirror(range: MirrorOptions = {}): Promise<Mirror<Output>> {
     const options = rangeOptionsOf(range)
     // Makes sure that the schema is a Standard Schema at all. Otherwise the mirror would open without an
     // error, report every value as invalid, and stay empty.
