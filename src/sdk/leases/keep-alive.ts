@@ -2,7 +2,7 @@
 // The signal aborts before the cluster can have expired the lease or key.
 
 import { type ErrorCode, TrivetError } from '../../protocol/errors.ts'
-import type { RenewalOptions } from '../model/backend.ts'
+import type { LeaseBackend, RenewalOptions } from '../model/backend.ts'
 import { isProgrammingError, isTransient } from '../support/failures.ts'
 import { sleep } from '../support/sleep.ts'
 
@@ -37,6 +37,7 @@ type KeepAliveOptions = {
   readonly createRequestSentAt: number
   /** Sends one renewal. If the renewal fails with a permanent error, the owner's signal aborts. */
   readonly renew: (options: RenewalOptions) => Promise<unknown>
+  readonly keepRoomForRenewals?: LeaseBackend['keepRoomForRenewals']
 }
 
 export class KeepAlive {
@@ -57,6 +58,7 @@ export class KeepAlive {
   constructor(options: KeepAliveOptions) {
     this.#options = options
     this.#ttlMs = Math.min(options.ttlMs, maxTimerMs)
+    options.keepRoomForRenewals?.(this.#ttlMs, this.#renewalAborter.signal)
     this.#recordRenewal(options.createRequestSentAt)
     void this.#renewUntilStopped(options.createRequestSentAt)
   }

@@ -64,6 +64,7 @@ export async function acquireLease(
     ttlMs,
     createRequestSentAt: sentAt,
     renew: (renewalOptions) => backend.renew(id, renewalOptions),
+    keepRoomForRenewals: backend.keepRoomForRenewals,
   })
   let revocation: Promise<boolean> | undefined
   const revoke = (): Promise<boolean> => {

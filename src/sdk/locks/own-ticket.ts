@@ -43,6 +43,7 @@ export class OwnTicket implements LockQueueTicket {
       ttlMs,
       createRequestSentAt: sentAt,
       renew: (renewalOptions) => this.#renew(ttlMs, renewalOptions),
+      keepRoomForRenewals: queue.keepRoomForRenewals,
     })
   }
 

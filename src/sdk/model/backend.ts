@@ -122,4 +122,6 @@ export type LeaseBackend = {
   grant(ttl: string, options: CallOptions): Promise<string>
   renew(id: string, options: RenewalOptions): Promise<unknown>
   revoke(id: string, options: CallOptions): Promise<unknown>
+  /** Until the signal aborts, keeps so few writes in flight that a lease or lock with this TTL can be renewed. */
+  readonly keepRoomForRenewals?: (ttlMs: number, signal: AbortSignal) => void
 }

@@ -3,7 +3,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { LeaseDescription } from '../../protocol/leases.ts'
 import { LeaseDetails, LeaseList } from '../../protocol/leases.ts'
-import type { RenewalOptions } from '../model/backend.ts'
+import type { LeaseBackend, RenewalOptions } from '../model/backend.ts'
 import { readInteger, readString } from '../model/fields.ts'
 import type { CallOptions } from '../model/types.ts'
 import type { ApiRequest } from '../transport/call.ts'
@@ -12,11 +12,14 @@ import { parseResponse, parseResponseAs } from '../transport/responses.ts'
 import type { HttpResponse } from '../transport/retry-rules.ts'
 
 type SendApiRequest = (request: ApiRequest) => Promise<HttpResponse>
+type KeepRoom = Required<LeaseBackend>['keepRoomForRenewals']
 
 export class RestLeases {
+  readonly keepRoomForRenewals: KeepRoom
   readonly #send: SendApiRequest
 
-  constructor(send: SendApiRequest) {
+  constructor(send: SendApiRequest, keepRoomForRenewals: KeepRoom) {
+    this.keepRoomForRenewals = keepRoomForRenewals
     this.#send = send
   }
 

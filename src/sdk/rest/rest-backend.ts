@@ -85,7 +85,10 @@ export class RestBackend implements Backend {
   constructor(requester: Requester) {
     this.#requester = requester
     this.undo = createRestUndoBackend(requester)
-    this.leases = new RestLeases((request) => requester.send(request))
+    this.leases = new RestLeases(
+      (request) => requester.send(request),
+      (ttlMs, signal) => requester.keepRoomForRenewals(ttlMs, signal),
+    )
   }
 
   get client(): Backend['client'] {

@@ -19,14 +19,29 @@ export class BatchSize {
   #linkBytes = initialBytes
   #acceptedBytes = maxBatchWork.bytes
   #lowestRoundTripMs: number | undefined
+  #hasProbed = false
+  readonly #probe: (endpoint: string) => Promise<boolean>
 
-  constructor(callTimeoutMs: number) {
+  /** `probe` sends a small request, and resolves with whether it has succeeded. */
+  constructor(callTimeoutMs: number, probe: (endpoint: string) => Promise<boolean>) {
+    this.#probe = probe
     this.#uploadMs = Math.min(maxUploadMs, callTimeoutMs / 5)
   }
 
   /** The size up to which a batch takes along queued writes. */
   get maxBytes(): number {
     return Math.min(this.#linkBytes, this.#acceptedBytes)
+  }
+
+  /**
+   * Called when a batch leaves writes in the queue. A client without a session may have sent no small request, and
+   * would then take its distance for a slow link. Never rejects.
+   */
+  async measureDistance(endpoint: string, batchBytes: number): Promise<void> {
+    if (this.#hasProbed || this.#lowestRoundTripMs !== undefined || batchBytes < minLargeRequestBytes) return
+    this.#hasProbed = true
+    const sentAt = performance.now()
+    if (await this.#probe(endpoint)) this.#lowestRoundTripMs ??= performance.now() - sentAt
   }
 
   /** Learns from a request that has ended, with or without a response. */

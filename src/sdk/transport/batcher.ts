@@ -197,6 +197,8 @@ export class Batcher {
         maxBytes: this.#batchSize.maxBytes,
         isNodeOlder: this.#isNodeOlder,
       })
+      if (batch.attempts.at(-1)?.call.place?.hasFollowers)
+        void this.#batchSize.measureDistance(first.endpoint, batch.bytes)
       const { request } = first.call
       const isAlone = batch.attempts.length === 1
       const ownRequest = isAlone ? unbatchedRequestOf(request) : undefined

@@ -7,6 +7,7 @@
 
 import type { Work } from '../model/work.ts'
 import type { PlaceInWriteOrder } from '../model/write-order.ts'
+import { RenewalRoom } from './renewal-room.ts'
 import type { RoundTripEstimator } from './round-trips.ts'
 
 /** This many bytes count as one more operation. */
@@ -29,15 +30,20 @@ const minRoundTripsPerTimeout = 8
 
 type WindowedWrite = { readonly request: { readonly work?: Work | undefined }; readonly deadline: number }
 
+/** `workInFlight` includes the admitted write. */
+type Admission = { readonly admittedAt: number; readonly workInFlight: number }
+
 export class WriteWindow {
   readonly #callTimeoutMs: number
   /** The rate is an average over this time. A write that takes longer shows an overload. */
   readonly #periodMs: number
-  /** The writes in flight, each with the time of its admission. A write stays here during its retries. */
-  readonly #admitted = new Map<WindowedWrite, number>()
+  /** The writes in flight. A write stays here during its retries. */
+  readonly #admitted = new Map<WindowedWrite, Admission>()
   /** The writes that wait for room, oldest first, each with the function that lets it continue. */
   readonly #waiting = new Map<WindowedWrite, () => void>()
+  readonly #renewalRoom = new RenewalRoom()
   #workInFlight = 0
+  #bytesInFlight = 0
   #rate: number
   readonly #roundTrips: Pick<RoundTripEstimator, 'lowestMs'>
   /** The lowest latency of a write. Undefined until a write has run without a burst that could explain it. */
@@ -51,6 +57,11 @@ export class WriteWindow {
     this.#periodMs = callTimeoutMs / 4
     this.#rate = Math.max(initialRate, minFirstWindow / this.#periodMs)
     this.#roundTrips = roundTrips
+  }
+
+  /** See `LeaseBackend.keepRoomForRenewals`. For a longer TTL, the window is narrow enough. */
+  keepRoomForRenewals(ttlMs: number, signal: AbortSignal): void {
+    if (ttlMs < this.#callTimeoutMs) this.#renewalRoom.keep(ttlMs, signal)
   }
 
   /** Admits a write that is first in the order of writes, or else holds its place until there is room. */
@@ -67,8 +78,9 @@ export class WriteWindow {
       this.#finishedWork = 0
       this.#measuredSince = now
     }
-    this.#admitted.set(write, now)
     this.#workInFlight += workOf(write)
+    this.#bytesInFlight += write.request.work?.bytes ?? 0
+    this.#admitted.set(write, { admittedAt: now, workInFlight: this.#workInFlight })
   }
 
   /** Must be called when a write ends. Calling it again is harmless. */
@@ -76,12 +88,13 @@ export class WriteWindow {
     const now = performance.now()
     if (hasSucceeded) this.#measureIdleLatency(write, now)
     if (workOf(write) <= maxExemptWork) return
-    const admittedAt = this.#admitted.get(write)
-    if (admittedAt !== undefined) {
+    const admission = this.#admitted.get(write)
+    if (admission !== undefined) {
       this.#admitted.delete(write)
       this.#lastLeftAt = now
       this.#workInFlight -= workOf(write)
-      if (hasSucceeded) this.#measure(workOf(write), { admittedAt, now })
+      this.#bytesInFlight -= write.request.work?.bytes ?? 0
+      if (hasSucceeded) this.#measure(workOf(write), admission, now)
     }
     this.#stopWaiting(write)
     for (const next of this.#waiting.keys()) {
@@ -99,6 +112,8 @@ export class WriteWindow {
   #hasRoomFor({ deadline }: WindowedWrite, now: number): boolean {
     const latencyMs = this.#idleLatencyMs ?? this.#roundTrips.lowestMs ?? 0
     if (minRoundTripsPerTimeout * latencyMs > this.#callTimeoutMs) return true
+    if (!this.#renewalRoom.allowsMore({ work: this.#workInFlight, bytes: this.#bytesInFlight }, latencyMs))
+      return false
     return this.#workInFlight <= (this.#rate * Math.max(0, deadline - now)) / 4
   }
 
@@ -110,8 +125,9 @@ export class WriteWindow {
       this.#idleLatencyMs = latencyMs
   }
 
-  #measure(work: number, { admittedAt, now }: { readonly admittedAt: number; readonly now: number }): void {
+  #measure(work: number, { admittedAt, workInFlight }: Admission, now: number): void {
     const latencyMs = now - admittedAt
+    this.#renewalRoom.measure(workInFlight, latencyMs)
     const elapsedMs = Math.max(1, now - this.#measuredSince)
     const rate = (this.#finishedWork + work) / elapsedMs
     // Without a delay, a low rate shows only that the application had little to write.

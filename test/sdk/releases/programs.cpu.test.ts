@@ -23,3 +23,12 @@ it('no generated program fails that a release completes in two thirds of its tim
   }
   expect(breaks).toEqual([])
 })
+
+it.each([4077, 4196, 4267])(
+  'a distant client without a session does not take its link for slow: seed %i',
+  inVirtualTime(async (seed: number) => {
+    const program = generateProgram(seed)
+    expect(program).toMatchObject({ roundTripMs: 600, hasIdempotencyKeys: true, isNewClient: true })
+    expect(await findBreak(today, releases, program)).toBeUndefined()
+  }),
+)

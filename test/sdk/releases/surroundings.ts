@@ -27,6 +27,7 @@ export function fetchThrough({ roundTripMs, commitMs, uplinkMbits, maxBodyKiB }:
     signal?.throwIfAborted()
     if (isRefused) return new Response('', { status: 413 })
     if (url.endsWith('/v1/sessions')) return Response.json({ session: `${++sessionCount}` })
+    if (url.endsWith('/livez')) return Response.json({})
     await delay(commitMs)
     const item: Item = /\/v1\/(batch|transactions)$/.test(url)
       ? unpack(bytes as Uint8Array)
