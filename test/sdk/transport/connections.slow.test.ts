@@ -95,8 +95,8 @@ describe.concurrent.each(Object.entries(transportOptions))(
         name: 'identity',
         encoder: () => new PassThrough({ flush: (end) => void setTimeout(end, 5) }),
       }
-      expect(await connectionsOf(() => Array.fromAsync(store.entries(key)))).toBeLessThan(3)
-      expect(await connectionsOf(() => store.count(key))).toBeLessThan(3)
+      expect(await connectionsOf(() => Array.fromAsync(store.entries({ prefix: key })))).toBeLessThan(3)
+      expect(await connectionsOf(() => store.count({ prefix: key }))).toBeLessThan(3)
       balancer.coding = undefined
       for (const socket of balancer.open) socket.destroy()
       expect(await connectionsOf(() => store.get(key))).toBeLessThan(5)

@@ -117,33 +117,37 @@ it.each([
   { holds: 'lock', imports: 'keys', applyMs: 150 },
   { holds: 'lease', imports: 'keys', applyMs: 150 },
   { holds: 'lock', imports: 'values', applyMs: 5 },
-])('an import of $imports with a long timeout leaves room to renew a $holds', ({ holds, imports, applyMs }) =>
-  simulate({ nodes: 1 }, async ({ endpoints, token }) => {
-    let log = Promise.resolve()
-    let [openCalls, mostOpenCalls] = [0, 0]
-    const inOneLog = async (url: string, init: RequestInit): Promise<Response> => {
-      if (((init.body ?? '') as Uint8Array).length < 5000) return log.then(() => fetch(url, init))
-      mostOpenCalls = Math.max(mostOpenCalls, ++openCalls)
-      log = log.then(() => delay(applyMs))
-      await log
-      openCalls -= 1
-      return imports === 'keys' ? new Response(committed) : Response.json(written)
-    }
-    const client = connect({ endpoints, token, fetch: inOneLog, timeout: '60s' })
-    const store = client.store('default')
-    const value = new Uint8Array(2 ** 20)
-    const write = (n: number) => (imports === 'keys' ? store.deleteMany(keysOf(n)) : store.set(`${n}`, value))
-    const runImport = () => Promise.all(Array.from({ length: 40 }, (_, n) => write(n)))
-    {
-      await using held = await (holds === 'lock' ? store.lock('job', { ttl: '5s' }) : client.lease('5s'))
+])(
+  'an import of $imports with a long timeout leaves room to renew a $holds',
+  async ({ holds, imports, applyMs }) => {
+    await simulate({ nodes: 1 }, async ({ endpoints, token }) => {
+      let log = Promise.resolve()
+      let [openCalls, mostOpenCalls] = [0, 0]
+      const inOneLog = async (url: string, init: RequestInit): Promise<Response> => {
+        if (((init.body ?? '') as Uint8Array).length < 5000) return log.then(() => fetch(url, init))
+        mostOpenCalls = Math.max(mostOpenCalls, ++openCalls)
+        log = log.then(() => delay(applyMs))
+        await log
+        openCalls -= 1
+        return imports === 'keys' ? new Response(committed) : Response.json(written)
+      }
+      const client = connect({ endpoints, token, fetch: inOneLog, timeout: '60s' })
+      const store = client.store('default')
+      const value = new Uint8Array(2 ** 20)
+      const write = (n: number) =>
+        imports === 'keys' ? store.deleteMany(keysOf(n)) : store.set(`${n}`, value)
+      const runImport = () => Promise.all(Array.from({ length: 40 }, (_, n) => write(n)))
+      {
+        await using held = await (holds === 'lock' ? store.lock('job', { ttl: '5s' }) : client.lease('5s'))
+        await runImport()
+        expect(held.signal.reason).toBeUndefined()
+        expect(mostOpenCalls).toBeGreaterThan(3)
+        expect(mostOpenCalls).toBeLessThanOrEqual(16)
+      }
       await runImport()
-      expect(held.signal.reason).toBeUndefined()
-      expect(mostOpenCalls).toBeGreaterThan(3)
-      expect(mostOpenCalls).toBeLessThanOrEqual(16)
-    }
-    await runImport()
-    expect(mostOpenCalls).toBe(40)
-  }),
+      expect(mostOpenCalls).toBe(40)
+    })
+  },
 )
 
 it('a write that has waited for an earlier write of its keys can then wait for the window', () =>

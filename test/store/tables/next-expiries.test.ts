@@ -20,9 +20,9 @@ it('no scan returns to the start of the index, even for a key with a shorter TTL
     )
     return records.map(({ key }) => Buffer.from(key).toString())
   }
-  await machine.run({ ...set('ann', ''), ttl: 60_000 }, { ...set('bob', ''), ttl: 70_000 })
+  await machine.run(set('ann', '', { ttl: 60_000 }), set('bob', '', { ttl: 70_000 }))
   expect(await expiredAfter(0, 1)).toEqual([])
-  await machine.run({ ...set('lock', ''), ttl: 1000 })
+  await machine.run(set('lock', '', { ttl: 1000 }))
   await machine.state.flush()
   const iterator = vi.spyOn(level, 'iterator')
   expect(await expiredAfter(2000, 10)).toEqual(['lock'])
