@@ -594,7 +594,7 @@ export class Leadership {
     // Allow more time for an entry that is larger than a normal message.
     const nextEntry = this.#log.slice(this.#log.commitIndex + 1, 1)?.[0]
     const messageCount = nextEntry === undefined ? 1 : Math.max(1, entryBytes(nextEntry) / appendBytes)
-    const isArriving = this.#reachableVoters(now).every(([peer]) => this.#options.speeds?.isReceiving(peer))
+    const isArriving = this.#reachableVoters(now).some(([peer]) => this.#options.speeds?.isReceiving(peer))
     const factor = Math.max(messageCount, isArriving ? patienceFactor : 1)
     if (now - this.#lastProgressTick < timeoutTicks * factor) return undefined
     if (!this.#canOthersElect(now)) return undefined

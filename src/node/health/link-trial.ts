@@ -117,10 +117,8 @@ export class LinkTrial {
       at: now,
       pauseMs: isRepeat ? Math.min(2 * last.pauseMs, pauseMs.max) : pauseMs.min,
     }
-    const bytes = Math.min(
-      Math.max(ownRequest?.bytes ?? 0, status(asker)?.links?.trialBytes ?? 0),
-      trialBytes.max,
-    )
+    // A follower knows what has arrived. The leader also counts what is still queued, and so may ask too much.
+    const bytes = Math.min(ownRequest?.bytes ?? status(asker)?.links?.trialBytes ?? 0, trialBytes.max)
     this.#beginRound({ leader: asker, bytes, neededAnswers, round: 0, slowestRoundMs: 0 }, peers)
   }
 

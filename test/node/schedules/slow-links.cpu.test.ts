@@ -86,8 +86,9 @@ describe('a member with slow links (rule 14)', () => {
 
   it('gives up the leadership although a large entry is still arriving, if other links are much better', () =>
     play(async ({ cluster, leader, throttle, write }) => {
-      throttle([leader], 60_000)
-      await write(1, { bytes: 2 ** 20, at: [leader] })
+      throttle(cluster.ids, 1_000_000)
+      throttle([leader], 40_000)
+      await write(30, { bytes: 2 ** 20, everyMs: 10, at: [leader] })
       expect(await write(14_000, { bytes: 10 })).toBeLessThan(10_000)
       expect(await cluster.leader()).not.toBe(leader)
     }))
@@ -181,6 +182,14 @@ describe('the leader stays (rule 14)', () => {
       expect([newTerms(), findings(leader)]).toEqual([0, []])
     }),
   )
+
+  it('if a large entry is still arriving at only one follower', () =>
+    play(async ({ cluster, leader, follower, throttle, write, newTerms }) => {
+      throttle(cluster.ids, 140_000)
+      throttle([follower], 20_000)
+      await write(18_000, { bytes: 2 ** 20, everyMs: 9000, at: [leader] })
+      expect(newTerms()).toBe(0)
+    }))
 
   it('if two of four followers have thin links', () =>
     play(async ({ leader, others, throttle, write, newTerms, findings }) => {
