@@ -58,3 +58,43 @@ it.each([20, 6000])('finds what the index has, although %i records change during
     expect((await found).map((row) => row.revision).join()).toBe(expected.map((row) => row.revision).join())
   }
 })
+
+it('the pages of expired records include the earliest one, and one that expires at this moment', async () => {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await openLevel(await testStates.directory()))
+  const { garbage } = machine.state
+  const until = bootstrapRecord.bootstrappedAt + 60_000
+  await machine.run({ ...set('ann', ''), ttl: { until } }, { ...set('bob', ''), ttl: { until: until + 1 } })
+  // The first search fills the memory, and the second finds the earliest expiry in it.
+  await garbage.findExpiredItems(until, 10)
+  await garbage.findExpiredItems(until, 10)
+  const pages = await Array.fromAsync(garbage.expiredRecordPages(until, { excluded: [], pageSize: 10 }))
+  expect(pages.flat().map(({ key }) => Buffer.from(key).toString())).toEqual(['ann'])
+})
+
+it.each([
+  { count: 2048, starts: [] },
+  { count: 2049, starts: [100] },
+])('of $count records with one expiry, it keeps all or scans for all', async ({ count, starts }) => {
+  const nextExpiries = new NextExpiries()
+  const scan = vi.fn(async (_start: number) => ({ rows: [], end: Number.POSITIVE_INFINITY }))
+  await nextExpiries.findExpired(0, 1, scan)
+  for (let n = 0; n < count; n++)
+    nextExpiries.recordChange(rowName(recordKey(1, Buffer.from(`${n}`))), { expires: 100, revision: 1 })
+  await nextExpiries.findExpired(100, 1, scan)
+  expect(scan.mock.calls.flat()).toEqual([0, ...starts])
+})
+
+it('scans again for records that it has forgotten during a scan', async () => {
+  const nextExpiries = new NextExpiries()
+  const expireAt = (n: number, expires: number) =>
+    nextExpiries.recordChange(rowName(recordKey(1, Buffer.from(`${n}`))), { expires, revision: 1 })
+  const scan = vi.fn(async (start: number) => ({ rows: [], end: start + 1000 }))
+  await nextExpiries.findExpired(0, 1, scan)
+  for (let n = 0; n < 2048; n++) expireAt(n, 100)
+  const search = nextExpiries.findExpired(1000, 3000, scan)
+  expireAt(2048, 100)
+  await search
+  await nextExpiries.findExpired(100, 1, scan)
+  expect(scan.mock.calls.flat()).toEqual([0, 1000, 100])
+})
