@@ -79,6 +79,7 @@ type SetOptions = {
   readonly contentType?: string
   readonly conditions?: readonly Condition[]
   readonly requestId?: RequestId
+  readonly ttl?: number | { readonly until: number }
 }
 
 export function set(key: string | Uint8Array, value: string | Uint8Array, options: SetOptions = {}): Command {
@@ -94,7 +95,10 @@ export function set(key: string | Uint8Array, value: string | Uint8Array, option
   }
 }
 
-export function del(key: string | Uint8Array, options: Omit<SetOptions, 'contentType'> = {}): Command {
+export function del(
+  key: string | Uint8Array,
+  options: Omit<SetOptions, 'contentType' | 'ttl'> = {},
+): Command {
   return {
     type: 'delete',
     token: tokens.admin.hash,

@@ -64,7 +64,7 @@ it('the pages of expired records include the earliest one, and one that expires 
   const machine = await testStates.open(await openLevel(await testStates.directory()))
   const { garbage } = machine.state
   const until = bootstrapRecord.bootstrappedAt + 60_000
-  await machine.run({ ...set('ann', ''), ttl: { until } }, { ...set('bob', ''), ttl: { until: until + 1 } })
+  await machine.run(set('ann', '', { ttl: { until } }), set('bob', '', { ttl: { until: until + 1 } }))
   // The first search fills the memory, and the second finds the earliest expiry in it.
   await garbage.findExpiredItems(until, 10)
   await garbage.findExpiredItems(until, 10)
