@@ -311,8 +311,10 @@ export class MessageRouter {
         supervisor.onStatus(from, message)
         speedMonitor.onStatus(from, message)
         this.#deps.diagnosis.onStatus(from, message)
-        if (message.leader === this.#deps.own.id)
-          replica.onFollowed(message.term, (peer) => this.#deps.transport.isConnected(peer))
+        if (message.leader !== this.#deps.own.id) return
+        // Heartbeats can wait behind a large message for longer than an election timeout.
+        if (message.links?.isReceiving === true) replica.recordContact(from)
+        replica.onFollowed(message.term, (peer) => this.#deps.transport.isConnected(peer))
         return
       case 'linkProbe':
         this.#deps.transport.send(from, { type: 'linkAnswer', id: message.id, isTrial: 'filler' in message })

@@ -383,7 +383,7 @@ export class Raft {
     else this.#readResults.push({ id, index: undefined })
   }
 
-  /** Reports that part of a message from this member has arrived, which shows that the member is alive. */
+  /** Reports that part of a message from or to this member has arrived, which shows that the member is alive. */
   recordContact(peer: MemberId): void {
     if (this.#leadership !== undefined) this.#leadership.recordContact(peer, this.#now)
     else if (peer === this.#leader) this.#election.recordLeaderContact(this.#now)

@@ -191,6 +191,16 @@ describe('the leader stays (rule 14)', () => {
       expect(newTerms()).toBe(0)
     }))
 
+  it('if its heartbeats wait behind a large entry', () =>
+    play(async ({ cluster, leader, others, throttle, write, newTerms }) => {
+      throttle(cluster.ids, 140_000)
+      await write(1, { bytes: 2 ** 20, everyMs: 1500, at: [leader] })
+      for (const id of others)
+        cluster.network.slowDown(cluster.machine(leader).peer, cluster.machine(id).peer, 1500, 'control')
+      await delay(4000)
+      expect([newTerms(), cluster.node(leader).status?.role]).toEqual([0, 'leader'])
+    }))
+
   it('if two of four followers have thin links', () =>
     play(async ({ leader, others, throttle, write, newTerms, findings }) => {
       const slow = others.slice(0, 2)
