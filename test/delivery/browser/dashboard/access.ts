@@ -5,7 +5,7 @@ import { createServer, request as httpRequest } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { eventually } from '../../../../src/testing/eventually.ts'
-import { checkAccessibility, client, open, origin, page, paste, token } from './session.ts'
+import { checkAccessibility, client, open, origin, page, paste, token, waitUntilHealthy } from './session.ts'
 
 export function accessSteps(): void {
   it('the dashboard works under the sub-path of a reverse proxy', async () => {
@@ -75,7 +75,7 @@ export function accessSteps(): void {
     await using admin = await client()
     await admin.createStore({ name: 'brief' })
     const editing = await open((await admin.mintToken({ name: 'second-admin', admin: true })).secret)
-    await editing.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
+    await waitUntilHealthy(editing)
     await editing.goto(`${origin}/ui#/keys/brief//new`)
     await paste('ten minutes of typing', editing)
     await admin.dropStore('brief')

@@ -16,6 +16,7 @@ import {
   page,
   size,
   token,
+  waitUntilHealthy,
 } from './session.ts'
 
 /** Starts a node with an empty disk, and returns its peer id. `digit` makes the peer id unique. */
@@ -79,7 +80,7 @@ export function clusterSteps(): void {
     )
     const id = nodes.cluster.ids[at] ?? ''
     const removed = await open(token, nodes.apis[at]?.address.url)
-    await removed.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
+    await waitUntilHealthy(removed)
     await page.getByRole('row', { name: id }).getByRole('button', { name: 'Remove' }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByText('3 voters will be left, and 1 of them may fail').waitFor()
@@ -196,7 +197,7 @@ export function clusterSteps(): void {
   it('the Cluster page shows one node down and the new leader after the leader is killed', async () => {
     const leader = await nodes.cluster.leader()
     await page.getByRole('link', { name: 'Cluster' }).click()
-    await page.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
+    await waitUntilHealthy(page)
     const order = await page.getByRole('region', { name: 'Members' }).getByRole('rowheader').allInnerTexts()
     expect(order).toEqual(order.toSorted())
     await nodes.cluster.crash(leader)

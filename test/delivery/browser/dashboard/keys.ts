@@ -12,6 +12,7 @@ import {
   page,
   paste,
   token,
+  waitUntilHealthy,
 } from './session.ts'
 
 export function keySteps(): void {
@@ -200,7 +201,7 @@ export function keySteps(): void {
 
   it('a new tab shares the login without storing the token in localStorage, and all tabs log out together', async () => {
     const first = await open(token)
-    await first.getByRole('heading', { name: /Healthy|Needs attention/ }).waitFor()
+    await waitUntilHealthy(first)
     const second = await first.context().newPage()
     await second.goto(`${origin}/ui#/keys/default/cart%2F/`)
     await second.getByRole('row', { name: '7 {"items":9}' }).waitFor()

@@ -99,3 +99,16 @@ export async function checkAccessibility(checked = page): Promise<void> {
 export async function client() {
   return connect({ endpoints: nodes.apis.map(({ address }) => address.url), token, timeout: '15s' })
 }
+
+/**
+ * Waits until the Cluster page says "Healthy", or has no other finding than slowness. A starved machine really
+ * is slow, and the page reports slow requests for a minute, which is longer than a step may wait.
+ */
+export async function waitUntilHealthy(shown: Page): Promise<void> {
+  const slowness = '[data-problem$="-slow"]'
+  const onlySlow = shown
+    .locator(`.health:has(${slowness})`)
+    .filter({ hasNot: shown.locator(`[data-problem]:not(${slowness})`) })
+    .getByRole('heading', { name: 'Needs attention' })
+  await shown.getByRole('heading', { name: 'Healthy' }).or(onlySlow).waitFor()
+}
