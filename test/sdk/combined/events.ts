@@ -86,7 +86,7 @@ export const events = {
     }
   },
 
-  'new secret'({ site, network, random, secret }) {
+  'new secret'({ site, network, random, secret, delayMs }) {
     const way = random.pick(['in time', 'late', 'of another token', 'of another token'] as const)
     const revokes = way === 'of another token' && random.happens(0.7)
     return {
@@ -95,13 +95,7 @@ export const events = {
         {
           'in time': [],
           late: ['unauthenticated', 'outcome-unknown'],
-          // The revocation can overtake a first attempt, and only a call that has waited asks for a new secret.
-          'of another token': [
-            'outcome-unknown',
-            'no-such-lease',
-            'access-denied',
-            ...(revokes ? (['unauthenticated'] as const) : []),
-          ],
+          'of another token': ['outcome-unknown', 'no-such-lease', 'access-denied'],
         } as const
       )[way],
       // A lease belongs to the token that created it.
@@ -112,10 +106,16 @@ export const events = {
           ? site.admin.mintToken({ ...serviceToken, name: 'next' })
           : site.admin.rotateToken(serviceToken.name, way === 'late' ? {} : { overlap: '10s' }))
         if (way === 'late') await sleep(random.pick([500, 6000]))
-        network.loseResponses(1500)
+        // The revocation lets first attempts with the old secret arrive, because the SDK asks for a new secret
+        // only after a wait or a retry. Their responses stay lost, so their retries meet the revocation.
+        const arrivalMs = revokes ? 200 + 6 * delayMs : 0
+        network.loseResponses(1500 + arrivalMs)
         await sleep(1000)
         secret = next.secret
-        if (revokes) await site.admin.revokeToken(serviceToken.name)
+        if (revokes) {
+          await sleep(arrivalMs)
+          await site.admin.revokeToken(serviceToken.name)
+        }
         await sleep(500)
       },
     }
