@@ -28,6 +28,9 @@ const minFirstWindow = 7500
  */
 const minRoundTripsPerTimeout = 8
 
+/** A write waits for the sake of renewals only while it has time for this many round trips. */
+const spareRoundTrips = 32
+
 type WindowedWrite = { readonly request: { readonly work?: Work | undefined }; readonly deadline: number }
 
 /** `workInFlight` includes the admitted write. */
@@ -112,8 +115,10 @@ export class WriteWindow {
   #hasRoomFor({ deadline }: WindowedWrite, now: number): boolean {
     const latencyMs = this.#idleLatencyMs ?? this.#roundTrips.lowestMs ?? 0
     if (minRoundTripsPerTimeout * latencyMs > this.#callTimeoutMs) return true
-    if (!this.#renewalRoom.allowsMore({ work: this.#workInFlight, bytes: this.#bytesInFlight }, latencyMs))
-      return false
+    // A narrower window must not make a write time out, so it holds back only writes with time to spare.
+    const hasTimeToSpare = deadline - now > Math.max(this.#callTimeoutMs / 2, spareRoundTrips * latencyMs)
+    const inFlight = { work: this.#workInFlight, bytes: this.#bytesInFlight }
+    if (hasTimeToSpare && !this.#renewalRoom.allowsMore(inFlight, latencyMs)) return false
     return this.#workInFlight <= (this.#rate * Math.max(0, deadline - now)) / 4
   }
 

@@ -150,6 +150,16 @@ it.each([
   },
 )
 
+it('the room for renewals makes no write time out when the cluster turns distant', () =>
+  simulate({ nodes: 1 }, async ({ endpoints, token }) => {
+    const distant = (url: string, init: RequestInit) =>
+      url.endsWith('/v1/transactions') ? delay(400, new Response(committed)) : fetch(url, init)
+    const client = connect({ endpoints, token, fetch: distant })
+    await using lease = await client.lease('3s')
+    await Promise.all(Array.from({ length: 30 }, (_, n) => client.store('default').deleteMany(keysOf(n))))
+    expect(lease.signal.reason).toBeUndefined()
+  }))
+
 it('a write that has waited for an earlier write of its keys can then wait for the window', () =>
   withServer({ keysPerMs: 10, roundTripMs: 1 }, async (store) => {
     const ends = await Promise.all([burst(store, 30), delay(1).then(() => burst(store, 1))])
