@@ -18,7 +18,6 @@ export const figures = {
   wait: { label: 'longest write of another store, ms', digits: 0, better: 'less' },
   read: { label: 'longest read of another store, ms', digits: 0, better: 'less' },
   listing: { label: 'longest listing of another store, ms', digits: 0, better: 'less' },
-  roundTrips: { label: 'round trips', digits: 2, better: 'less' },
   seconds: { label: 's', digits: 2, better: 'less' },
   megabytes: { label: 'MB per node', digits: 0, better: 'less' },
   megabytesPerSecond: { label: 'MB/s', digits: 1, better: 'more' },

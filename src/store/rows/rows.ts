@@ -263,7 +263,6 @@ export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = t
   { revision: u48 },
 ).decode
 
-/** The key range of the whole expiry index, which is sorted by time of expiry. */
 /** The key range of the expiry index for records that expire from `first` to `last`, inclusive. */
 export function expiryRange(
   first: number,
