@@ -2,7 +2,7 @@
 // goes through the log behind the client's writes in flight, so those must finish in a small part of the TTL.
 
 /** Renewals fail for good if each takes over 40% of the TTL. The rest is a margin for a cluster that slows down. */
-const ttlFraction = 1 / 4
+const ttlFraction = 1 / 6
 /** This much work may always be in flight. */
 const minWork = 1000
 /** Half of the bytes at which a node refuses all commands, renewals too. */

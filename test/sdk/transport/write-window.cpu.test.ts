@@ -153,10 +153,10 @@ it.each([
 it('the room for renewals makes no write time out when the cluster turns distant', () =>
   simulate({ nodes: 1 }, async ({ endpoints, token }) => {
     const distant = (url: string, init: RequestInit) =>
-      url.endsWith('/v1/transactions') ? delay(400, new Response(committed)) : fetch(url, init)
+      url.endsWith('/v1/transactions') ? delay(520, new Response(committed)) : fetch(url, init)
     const client = connect({ endpoints, token, fetch: distant })
     await using lease = await client.lease('3s')
-    await Promise.all(Array.from({ length: 30 }, (_, n) => client.store('default').deleteMany(keysOf(n))))
+    await Promise.all(Array.from({ length: 20 }, (_, n) => client.store('default').deleteMany(keysOf(n))))
     expect(lease.signal.reason).toBeUndefined()
   }))
 
