@@ -81,8 +81,7 @@ export class FloodLimit {
   #end(team: string, { isAbandoned }: { readonly isAbandoned: boolean }): void {
     const { clock, applyDelayMs } = this.#options
     const delayMs = applyDelayMs()
-    // A client that gives up early does not show that apply moves.
-    if (delayMs > (isAbandoned ? minStallMs : normalDelayMs))
+    if (delayMs > normalDelayMs)
       this.#stallEndedAt ??= delayMs >= minStallMs ? clock.monotonic() : Number.NEGATIVE_INFINITY
     if (isAbandoned) this.#abandonedCalls.add({ team, endedAt: clock.monotonic() })
     else this.#count(team, -1)

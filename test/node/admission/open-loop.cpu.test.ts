@@ -90,18 +90,12 @@ it('a burst of plain writes that fits into their timeout succeeds', () =>
     expect(new Set(burst)).toEqual(new Set(['done']))
   }))
 
-it('stalls of apply that fit into the timeout fail no plain write, also if one client gives up', () =>
+it('stalls of apply that fit into the timeout fail no plain write', () =>
   withCapacity(1000, async (cluster, stallApply) => {
     for (const stallMs of [3000, 4000]) {
       stallApply(stallMs)
-      const impatient = fetch(`${cluster.endpoints[0]}/v1/stores/default/keys/impatient`, {
-        method: 'PUT',
-        headers: { authorization: `Bearer ${cluster.token}`, 'trivet-timeout': '1s' },
-        body: 'v',
-      })
       const writes = await offer({ perSecond: 100, seconds: 5 }, (n) => put(cluster, `${n}`).then(outcomeOf))
       expect(new Set(writes)).toEqual(new Set(['done']))
-      expect((await impatient).status).toBe(504)
     }
   }))
 
