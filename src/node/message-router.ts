@@ -215,7 +215,7 @@ export class MessageRouter {
 
   /**
    * Sends this node's status to all members. Call this twice a second. An unchanged status is sent only at
-   * every second call.
+   * every second call, unless the leader needs it as a sign of life.
    */
   sendStatusIfDue(): void {
     this.#clockMonitor.tick()
@@ -226,7 +226,7 @@ export class MessageRouter {
     const statusJson = JSON.stringify(stableFields)
     const hasStatusChanged = statusJson !== this.#lastSentStatus
     this.#lastSentStatus = hasStatusChanged ? statusJson : undefined
-    if (hasStatusChanged) this.#broadcastStatus(status)
+    if (hasStatusChanged || status.links?.isReceiving === true) this.#broadcastStatus(status)
   }
 
   /** Sends the status to all members. */

@@ -191,14 +191,19 @@ describe('the leader stays (rule 14)', () => {
       expect(newTerms()).toBe(0)
     }))
 
-  it('if its heartbeats wait behind a large entry', () =>
+  it('while its heartbeats wait behind large entries, but not when nothing arrives any more', () =>
     play(async ({ cluster, leader, others, throttle, write, newTerms }) => {
-      throttle(cluster.ids, 140_000)
-      await write(1, { bytes: 2 ** 20, everyMs: 1500, at: [leader] })
-      for (const id of others)
-        cluster.network.slowDown(cluster.machine(leader).peer, cluster.machine(id).peer, 1500, 'control')
       await delay(4000)
+      throttle(cluster.ids, 400_000)
+      await write(30, { bytes: 2 ** 20, everyMs: 10, at: [leader] })
+      for (const id of others)
+        cluster.network.slowDown(cluster.machine(leader).peer, cluster.machine(id).peer, 3000, 'control')
+      await delay(5000)
       expect([newTerms(), cluster.node(leader).status?.role]).toEqual([0, 'leader'])
+      await delay(6000)
+      for (const id of others) cluster.cutOneWay(leader, id)
+      await delay(5000)
+      expect(cluster.node(leader).status?.role).not.toBe('leader')
     }))
 
   it('if two of four followers have thin links', () =>
