@@ -3,6 +3,7 @@
 
 import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { describeHolders, type UpgradeDescription } from '../../protocol/upgrade.ts'
+import { commandVersion as latestCommandVersion } from '../../store/model/features.ts'
 
 /** The release that introduced each command version. */
 const releaseByCommandVersion: Readonly<Record<number, string>> = {
@@ -10,6 +11,7 @@ const releaseByCommandVersion: Readonly<Record<number, string>> = {
   8: '0.3.0',
   9: '0.4.0',
   10: '0.5.0',
+  11: '0.6.0',
 }
 
 /**
@@ -46,7 +48,16 @@ export function upgradeNotes(
   if (upgrade === undefined) return []
   if (upgrade.wayBack !== 'closed') return unfinishedUpgradeNotes(upgrade)
   const skipsClosedDowngradeNote = hasFindings || upgrade.neverUpgraded === true
-  return skipsClosedDowngradeNote && upgrade.withSetting.length === 0 ? [] : finishedUpgradeNotes(upgrade)
+  if (skipsClosedDowngradeNote && upgrade.withSetting.length === 0) return []
+  return [...finishedUpgradeNotes(upgrade), ...sameFormatsNotes(upgrade, bestView)]
+}
+
+/** Avoids the words "is open", which scripts take as the permission to go back to older formats. */
+function sameFormatsNotes({ commandVersion }: UpgradeDescription, { members }: ClusterDescription): string[] {
+  const release =
+    commandVersion === latestCommandVersion ? releaseByCommandVersion[commandVersion] : undefined
+  if (release === undefined || members.every(({ version = release }) => version === release)) return []
+  return [`You can still go back to ${release}, which has the same command version.`]
 }
 
 function finishedUpgradeNotes({ commandVersion, withSetting }: UpgradeDescription): string[] {

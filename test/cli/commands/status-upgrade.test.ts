@@ -49,3 +49,17 @@ it.each(['closing', 'closed'] as const)(
     expect(upgradeNotes(view({}), [{ ...later, id: 'another' }]).join('\n')).toContain('is open')
   },
 )
+
+it.each([
+  { commandVersion: 11, versions: ['0.6.0', '0.7.0'], isNamed: true },
+  { commandVersion: 11, versions: ['0.6.0', undefined], isNamed: false },
+  { commandVersion: 10, versions: ['0.5.0', '0.7.0'], isNamed: false },
+])(
+  'trivet status names an earlier release with the same formats: %j',
+  ({ commandVersion, versions, isNamed }) => {
+    const members = versions.map((version) => ({ version }) as ClusterDescription['members'][number])
+    const text = upgradeNotes({ ...view({ commandVersion, wayBack: 'closed' }), members }, []).join('\n')
+    expect(text.includes('can still go back')).toBe(isNamed)
+    expect(text).not.toContain('is open')
+  },
+)
