@@ -82,8 +82,11 @@ async function upgradeFrom(version: string): Promise<void> {
   // Only 0.5.0 has older formats than today's.
   const hasOlderFormats = version === '0.5.0'
   await besideWriter(async () => {
-    await run(hasOlderFormats ? deploy : `${deploy} --hold`, healthy)
-    await run('trivet status', hasOlderFormats ? /is open/ : /--hold-upgrade on n1, n2, n3/)
+    await run(deploy, healthy)
+    await run(
+      'trivet status',
+      hasOlderFormats ? /is open/ : /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s,
+    )
     await run(back, /restart n\d.*Upgrades are held/s)
     await fails('machine on 1 trivet deploy', /unknown command/)
     await run(deploy, /restart n\d.*Upgrades are held/s)
@@ -96,7 +99,7 @@ async function upgradeFrom(version: string): Promise<void> {
 /** Follows the steps for Ansible and cloud-init, and lets `trivet deploy` take that machine over. */
 async function byHand(): Promise<void> {
   await run(`machine cloud 1 && trivet init n1=admin@10.0.0.1 --tls && sh ~/trivet/deploy/certificates.sh n1=10.0.0.1
-    cp /srv/new.tar.gz trivet-0.6.0-linux-x64.tar.gz
+    cp /srv/new.tar.gz trivet-0.7.0-linux-x64.tar.gz
     scp -pr trivet-*.tar.gz cluster/{cluster.yml,admin.token,n1} tls/n1/* admin@10.0.0.1:`)
   const steps = manual('docs/deploying.md', 'Use Ansible or cloud-init').replace(/^trivet archive.*\n/, '')
   await run(`ssh admin@10.0.0.1 sudo sh -e << 'END'\n${steps}END`)

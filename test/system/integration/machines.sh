@@ -52,7 +52,7 @@ case "$(basename "$0") ${1:-}" in
     ;;
   'sudo -n') exec "${@:2}" ;;
   sudo\ *) exec "$@" ;;
-  'npm pack') touch trivet-0.6.0.tgz && pack ;;
+  'npm pack') touch trivet-0.7.0.tgz && pack ;;
   'npm install') [ -e "${!#}" ] ;;
   'systemctl start') [ "$2" != trivet ] || start ;;
   'systemctl show') ! kill -0 "$(cat "$MACHINE/pid")" || printf 'ActiveState=active\nInvocationID=%s\n' "$(cat "$MACHINE/pid")" ;;
