@@ -10,6 +10,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import type { WaitOptions } from '../node-api.ts'
 import { type CommandResults, type EncodedCommands, failAll, isOutcomeUnknown } from '../writes/calls.ts'
+import { firstWindowKeys, minWindowKeys, windowMs } from './bulk-window-size.ts'
 import type { LeaderLag } from './leader-lag.ts'
 
 type BulkWindowOptions = {
@@ -32,22 +33,6 @@ type WaitingCall = {
 
 /** A call with fewer keys never waits here, so a flood delays it only by the window. */
 export const minBulkKeys = 50
-
-/**
- * The window has this many keys, plus those that were applied in about the last `windowMs`. So it grows until
- * a write takes longer than that time, however fast or distant the members are.
- */
-export const minWindowKeys = 5000
-const windowMs = 500
-
-/**
- * A call enters the first window only if the keys before it take at most this fraction of its time, at the
- * recent rate. The smallest window is exempt, because a node that was idle knows no rate.
- */
-const maxTimeFraction = 0.75
-
-/** Replaces `minWindowKeys` while the leader is behind, because the windows of all nodes add up there. */
-const minWindowKeysWhileBehind = 1000
 
 /**
  * A team with fewer keys than this in the window and its queue overtakes the other teams' floods. Such calls have
@@ -170,10 +155,12 @@ export class BulkWindow {
   }
 
   #isFull(deadline: number): boolean {
-    const minKeys = this.#options.leaderLag.isBehind ? minWindowKeysWhileBehind : minWindowKeys
-    const leftMs = deadline - this.#options.clock.monotonic()
-    const keysInTime = (this.#recentKeys / windowMs) * maxTimeFraction * leftMs
-    const size = Math.min(minKeys + this.#recentKeys, Math.max(minKeys, keysInTime - this.#overtakingKeys))
+    const load = {
+      recentKeys: this.#recentKeys,
+      overtakingKeys: this.#overtakingKeys,
+      isLeaderBehind: this.#options.leaderLag.isBehind,
+    }
+    const size = firstWindowKeys(load, deadline - this.#options.clock.monotonic())
     return this.#proposedKeys - this.#overtakingKeys >= size
   }
 
