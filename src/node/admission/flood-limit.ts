@@ -8,6 +8,7 @@ import { type CommandResults, isOutcomeUnknown } from '../writes/calls.ts'
 export type FloodLimitOptions = {
   /** How long the oldest committed entry has waited for the end of its apply at this node, or 0. */
   readonly applyDelayMs: () => number
+  readonly ownAppliedIndex: () => number
   readonly clock: Pick<Clock, 'monotonic'>
 }
 
@@ -46,10 +47,11 @@ export class FloodLimit {
   readonly #abandonedCalls = new Set<{ readonly team: string; readonly endedAt: number }>()
   readonly #floodEndsAtByTeam = new Map<string, number>()
   /**
-   * The delay before this time was a stall, which says nothing about the load. Undefined until a call ends while
-   * apply is behind, because a stall may still go on.
+   * The delay before this time was a stall, which says nothing about the load. Undefined until apply advances
+   * while it is behind, because a stall may still go on.
    */
   #stallEndedAt: number | undefined
+  #appliedIndexAtLastTick = 0
 
   constructor(options: FloodLimitOptions) {
     this.#options = options
@@ -79,21 +81,22 @@ export class FloodLimit {
   }
 
   #end(team: string, { isAbandoned }: { readonly isAbandoned: boolean }): void {
-    const { clock, applyDelayMs } = this.#options
-    const delayMs = applyDelayMs()
-    if (delayMs > normalDelayMs)
-      this.#stallEndedAt ??= delayMs >= minStallMs ? clock.monotonic() : Number.NEGATIVE_INFINITY
-    if (isAbandoned) this.#abandonedCalls.add({ team, endedAt: clock.monotonic() })
+    if (isAbandoned) this.#abandonedCalls.add({ team, endedAt: this.#options.clock.monotonic() })
     else this.#count(team, -1)
   }
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
-    if (this.#options.applyDelayMs() <= normalDelayMs) this.#stallEndedAt = undefined
+    const delayMs = this.#options.applyDelayMs()
+    const appliedIndex = this.#options.ownAppliedIndex()
+    if (delayMs <= normalDelayMs) this.#stallEndedAt = undefined
+    else if (appliedIndex > this.#appliedIndexAtLastTick)
+      this.#stallEndedAt ??= delayMs >= minStallMs ? now : Number.NEGATIVE_INFINITY
+    this.#appliedIndexAtLastTick = appliedIndex
     for (const [team, endsAt] of this.#floodEndsAtByTeam)
       if (endsAt <= now) this.#floodEndsAtByTeam.delete(team)
     for (const call of this.#abandonedCalls) {
-      if (now - call.endedAt < this.#options.applyDelayMs()) break
+      if (now - call.endedAt < delayMs) break
       this.#abandonedCalls.delete(call)
       this.#count(call.team, -1)
     }

@@ -607,7 +607,8 @@ describe('a flood of small writes', () => {
     node.setTime(-10_000)
     void node.load(calls + 1, { keyCount: 1 })
     node.progress.delayMs = delayMs
-    // A call has ended late long ago, so the delay is no stall.
+    // Apply has advanced long ago, so the delay is no stall.
+    node.progress.own = 1
     await node.apply()
     node.setTime(0)
     const admits = (command: Command = set('k', ''), options: Partial<WaitOptions> = {}) => {
@@ -657,7 +658,12 @@ describe('a flood of small writes', () => {
 
   it('counts a call whose client has hung up until apply has passed it', async () => {
     let now = 0
-    const limit = new FloodLimit({ applyDelayMs: () => 3000, clock: { monotonic: () => now } })
+    const limit = new FloodLimit({
+      applyDelayMs: () => 3000,
+      ownAppliedIndex: () => 1,
+      clock: { monotonic: () => now },
+    })
+    limit.tick(0)
     for (let n = 0; n < 256; n++) limit.track('shop', Promise.reject(new Error('hung up')))
     await nextTurn()
     now = 2999

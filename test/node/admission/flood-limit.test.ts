@@ -6,16 +6,15 @@ import { FloodLimit } from '../../../src/node/admission/flood-limit.ts'
 it.each([
   { firstDelayMs: 1799, isRefused: true },
   { firstDelayMs: 1800, isRefused: false },
-])('the delay counts in full unless it began with a jump: %j', async ({ firstDelayMs, isRefused }) => {
+])('the delay counts in full unless it began with a jump: %j', ({ firstDelayMs, isRefused }) => {
   let now = 0
-  const limit = new FloodLimit({ applyDelayMs: () => now, clock: { monotonic: () => now } })
+  const limit = new FloodLimit({
+    applyDelayMs: () => now,
+    ownAppliedIndex: () => now,
+    clock: { monotonic: () => now },
+  })
   for (let n = 0; n < 256; n++) limit.track('shop', new Promise(() => {}))
-  for (now of [400, firstDelayMs, 3000]) {
-    const applied = Promise.resolve([])
-    limit.track('shop', applied)
-    await applied
-    limit.tick(now)
-  }
+  for (now of [400, firstDelayMs, 3000]) limit.tick(now)
   expect(limit.refuse('shop', now + 5000) !== undefined).toBe(isRefused)
   now = firstDelayMs + 2251
   expect(limit.refuse('shop', now + 5000)).toBeDefined()

@@ -44,8 +44,13 @@ async function withCapacity(
   )
 }
 
-function put({ endpoints, token }: Cluster, key: string, secret = token): Promise<Response> {
-  const request = { method: 'PUT', body: 'v', headers: { authorization: `Bearer ${secret}` } }
+function put(
+  { endpoints, token }: Cluster,
+  key: string,
+  secret = token,
+  signal: AbortSignal | null = null,
+): Promise<Response> {
+  const request = { method: 'PUT', body: 'v', headers: { authorization: `Bearer ${secret}` }, signal }
   return fetch(`${endpoints[0]}/v1/stores/default/keys/${key}`, request)
 }
 
@@ -97,6 +102,18 @@ it('stalls of apply that fit into the timeout fail no plain write', () =>
       const writes = await offer({ perSecond: 100, seconds: 5 }, (n) => put(cluster, `${n}`).then(outcomeOf))
       expect(new Set(writes)).toEqual(new Set(['done']))
     }
+  }))
+
+it('a client that hangs up during a stall makes no other write fail', () =>
+  withCapacity(1000, async (cluster, stallApply) => {
+    stallApply(3500)
+    const hangUp = new AbortController()
+    setTimeout(() => hangUp.abort(), 1000)
+    const [writes] = await Promise.all([
+      offer({ perSecond: 100, seconds: 5 }, (n) => put(cluster, `${n}`).then(outcomeOf)),
+      expect(put(cluster, 'impatient', cluster.token, hangUp.signal)).rejects.toThrow(),
+    ])
+    expect(new Set(writes)).toEqual(new Set(['done']))
   }))
 
 it('at twice the capacity, clients of the SDK get most of it, and few outcomes are unknown', () =>
