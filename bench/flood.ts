@@ -2,6 +2,7 @@
 // beside a client of another team. The figures are those of the calls that were due in the second half of a load.
 //
 //   node bench/flood.ts [--loads put,set,setMany] [--factors 0.5,2] [--seconds 12] [--capacity N] [--release DIR]
+//   node bench/flood.ts --etcd --loads put
 
 import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
@@ -10,6 +11,7 @@ import { parseArgs } from 'node:util'
 import { spreadOf } from './statistics.ts'
 import { Cluster } from './systems/cluster.ts'
 import type { Exchange } from './systems/engine.ts'
+import { installedEtcd } from './systems/etcd.ts'
 import { exchange } from './systems/http.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
@@ -25,12 +27,21 @@ const { values: flags } = parseArgs({
     seconds: { type: 'string', default: '12' },
     capacity: { type: 'string' },
     release: { type: 'string' },
+    etcd: { type: 'boolean', default: false },
   },
 })
 const durationMs = 1000 * Number(flags.seconds)
 const capacityRun = { warmUpMs: 9000, ms: 4000 }
 const value = 'v'.repeat(100)
 let callCount = 0
+
+function outcomeOf(response: string): Outcome {
+  if (response.startsWith('HTTP/1.1 20')) return 'done'
+  const isRefused = flags.etcd
+    ? response.includes('too many requests')
+    : !response.includes('outcome-unknown')
+  return isRefused ? 'refused' : 'unknown'
+}
 
 /** Sends over bare sockets, because with `node:http` this process is slower than the nodes. */
 function sendTo({ urls }: Cluster, requestOf: (n: number) => Exchange): Call {
@@ -46,9 +57,7 @@ function sendTo({ urls }: Cluster, requestOf: (n: number) => Exchange): Call {
       socket.once('close', onClose).once('data', (response) => {
         const text = String(response)
         if (!text.includes('Connection: close')) idleSockets.push(socket.off('close', onClose))
-        resolve(
-          text.startsWith('HTTP/1.1 20') ? 'done' : text.includes('outcome-unknown') ? 'unknown' : 'refused',
-        )
+        resolve(outcomeOf(text))
       })
       const { method, path, headers, body = '' } = requestOf(n)
       const lines = Object.entries({ ...headers, host: url.host, 'content-length': body.length })
@@ -85,6 +94,7 @@ async function loadOf(name: string, cluster: Cluster, stack: AsyncDisposableStac
 
 async function bystanderOf(cluster: Cluster): Promise<Call> {
   const put = cluster.layout.put('bystander', Buffer.from(value))
+  if (flags.etcd) return sendTo(cluster, () => put)
   const { body } = await exchange(cluster.url(await cluster.leader()), {
     method: 'POST',
     path: '/v1/tokens',
@@ -127,7 +137,9 @@ async function offer(perSecond: number, call: Call): Promise<Record<Outcome, num
   return latencies
 }
 
-const engine = await (flags.release === undefined ? thisTrivet() : trivetAt(flags.release))
+const engine = flags.etcd
+  ? ((await installedEtcd()) ?? assert.fail('--etcd needs Go, or etcd on the PATH.'))
+  : await (flags.release === undefined ? thisTrivet() : trivetAt(flags.release))
 const percent = (share: number) => `${Math.round(100 * share)}%`
 console.log(
   '| load | capacity | offered | done ÷ capacity | refused | unknown | median, ms | bystander: failed |',
