@@ -19,3 +19,21 @@ it.each([
   now = firstDelayMs + 2251
   expect(limit.refuse('shop', now + 5000)).toBeDefined()
 })
+
+it('refuses nothing during a stall, although apply was behind earlier', () => {
+  let [now, delayMs, appliedIndex] = [0, 0, 0]
+  const limit = new FloodLimit({
+    applyDelayMs: () => delayMs,
+    ownAppliedIndex: () => appliedIndex,
+    clock: { monotonic: () => now },
+  })
+  for (let n = 0; n < 256; n++) limit.track('shop', new Promise(() => {}))
+  for ({ now, delayMs, appliedIndex } of [
+    { now: 500, delayMs: 500, appliedIndex: 1 },
+    { now: 1000, delayMs: 0, appliedIndex: 2 },
+    { now: 1500, delayMs: 500, appliedIndex: 2 },
+    { now: 5000, delayMs: 4000, appliedIndex: 2 },
+  ])
+    limit.tick(now)
+  expect(limit.refuse('shop', now + 5000)).toBeUndefined()
+})

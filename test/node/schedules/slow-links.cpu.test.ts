@@ -254,6 +254,17 @@ describe('the leader stays (rule 14)', () => {
     }))
 })
 
+it.each([0, 500])('statuses do not keep a leader whom nobody hears (cut after %i ms)', (ms) =>
+  play(async ({ cluster, leader, others }) => {
+    await delay(3000 + ms)
+    // Otherwise a new term would depose the leader.
+    cluster.partition(others.slice(0, 1), others.slice(1))
+    for (const id of others) cluster.cutOneWay(leader, id)
+    await delay(1100)
+    expect(cluster.node(leader).status?.role).not.toBe('leader')
+  }),
+)
+
 it('an idle cluster sends no probes, and a node of an earlier version never gets one', () =>
   play(async ({ cluster, leader, follower, slowDown, write }) => {
     cluster.machine(follower).reportsSpeed = false
