@@ -118,7 +118,7 @@ export class AdmissionControl {
       waitUntilApplied: () => this.#waitUntilApplied(),
       clock,
     })
-    this.#floodLimit = new FloodLimit(options)
+    this.#floodLimit = new FloodLimit({ ...options, lastApplied: () => machine()?.lastApplied ?? 0 })
     this.#sessionOrder = new SessionOrder(clock)
   }
 

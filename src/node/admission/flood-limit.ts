@@ -8,7 +8,8 @@ import { type CommandResults, isOutcomeUnknown } from '../writes/calls.ts'
 export type FloodLimitOptions = {
   /** How long the oldest committed entry has waited for the end of its apply at this node, or 0. */
   readonly applyDelayMs: () => number
-  readonly ownAppliedIndex: () => number
+  /** Must advance with each entry. A flood's batches grow so quickly that each would look like a stall. */
+  readonly lastApplied: () => number
   readonly clock: Pick<Clock, 'monotonic'>
 }
 
@@ -88,7 +89,7 @@ export class FloodLimit {
   /** Call this at every tick of the replica. */
   tick(now: number): void {
     const delayMs = this.#options.applyDelayMs()
-    const appliedIndex = this.#options.ownAppliedIndex()
+    const appliedIndex = this.#options.lastApplied()
     if (delayMs <= normalDelayMs) this.#stallEndedAt = undefined
     else if (appliedIndex > this.#appliedIndexAtLastTick)
       this.#stallEndedAt ??= delayMs >= minStallMs ? now : Number.NEGATIVE_INFINITY

@@ -53,17 +53,18 @@ function setUp({ isShortOfTombstones = false, maxBytes = 2 ** 20, msPerClockRead
     token: (hash: string) => users[hash] ?? tokens.admin,
     store: () => ({ userQuota: quota }),
   }
-  const progress: { leader?: ApplyProgress | undefined; own: number; delayMs: number } = {
-    own: 0,
-    delayMs: 0,
-  }
+  const progress: { leader?: ApplyProgress | undefined; own: number; lastApplied?: number; delayMs: number } =
+    {
+      own: 0,
+      delayMs: 0,
+    }
   const control = new AdmissionControl({
     leaderProgress: () => progress.leader,
     ownAppliedIndex: () => progress.own,
     applyDelayMs: () => progress.delayMs,
     maxWaiting: 100,
     maxBytes,
-    machine: () => ({ catalog, costs }) as unknown as StateMachine,
+    machine: () => ({ catalog, costs, lastApplied: progress.lastApplied }) as unknown as StateMachine,
     propose: async (commands) => {
       const names = commands.flatMap((one) => (one instanceof Uint8Array ? nameOf(decodeCommand(one)) : []))
       proposed.push(names.join(' '))
@@ -607,8 +608,8 @@ describe('a flood of small writes', () => {
     node.setTime(-10_000)
     void node.load(calls + 1, { keyCount: 1 })
     node.progress.delayMs = delayMs
-    // Apply has advanced long ago, so the delay is no stall.
-    node.progress.own = 1
+    // Apply has advanced within its batch long ago, so the delay is no stall.
+    node.progress.lastApplied = 1
     await node.apply()
     node.setTime(0)
     const admits = (command: Command = set('k', ''), options: Partial<WaitOptions> = {}) => {
@@ -660,7 +661,7 @@ describe('a flood of small writes', () => {
     let now = 0
     const limit = new FloodLimit({
       applyDelayMs: () => 3000,
-      ownAppliedIndex: () => 1,
+      lastApplied: () => 1,
       clock: { monotonic: () => now },
     })
     limit.tick(0)

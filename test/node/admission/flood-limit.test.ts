@@ -10,7 +10,7 @@ it.each([
   let now = 0
   const limit = new FloodLimit({
     applyDelayMs: () => now,
-    ownAppliedIndex: () => now,
+    lastApplied: () => now,
     clock: { monotonic: () => now },
   })
   for (let n = 0; n < 256; n++) limit.track('shop', new Promise(() => {}))
@@ -24,7 +24,7 @@ it('refuses nothing during a stall, although apply was behind earlier', () => {
   let [now, delayMs, appliedIndex] = [0, 0, 0]
   const limit = new FloodLimit({
     applyDelayMs: () => delayMs,
-    ownAppliedIndex: () => appliedIndex,
+    lastApplied: () => appliedIndex,
     clock: { monotonic: () => now },
   })
   for (let n = 0; n < 256; n++) limit.track('shop', new Promise(() => {}))
