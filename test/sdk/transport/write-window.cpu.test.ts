@@ -177,13 +177,27 @@ it('a client whose timeout has only a few round trips sends a burst at once', ()
     expect(new Set(await burst(store, 40))).toEqual(new Set(['done']))
   }))
 
+it('one quick response does not hide that every write takes long', () => {
+  let requests = 0
+  const server = {
+    keysPerMs: 200,
+    get roundTripMs() {
+      return requests++ === 0 ? 1 : 1500
+    },
+  }
+  return withServer(server, async (store) => {
+    expect(new Set(await burst(store, 60))).toEqual(new Set(['done']))
+  })
+})
+
 it.each([
-  [200, 40],
-  [500, 40],
+  [200, 40, 2000],
+  [500, 40, 2000],
+  [60, 30, 500],
 ])(
-  'a new client with a short timeout completes its first burst: %i ms away, %i calls',
-  (roundTripMs, calls) =>
-    withServer({ keysPerMs: 10_000, roundTripMs, newClientTimeoutMs: 2000 }, async (store) => {
+  'a new client with a short timeout completes its first burst: %i ms away, %i calls in %i ms',
+  (roundTripMs, calls, newClientTimeoutMs) =>
+    withServer({ keysPerMs: 10_000, roundTripMs, newClientTimeoutMs }, async (store) => {
       expect(new Set(await burst(store, calls))).toEqual(new Set(['done']))
     }),
 )
