@@ -46,7 +46,8 @@ authorityKeyIdentifier = keyid
 END
 
 if [ ! -e ca.crt ]; then
-  keep_out_of_git /ca.key
+  # The manual saves tokens and a backup beside the CA.
+  for secret in /ca.key '/*.token' '/*.backup'; do keep_out_of_git "$secret"; done
   # An existing key stays, so the new ca.crt verifies what that key has signed.
   [ -e ca.key ] || { new_key "$work/ca.key" && mv "$work/ca.key" .; }
   openssl req -new -x509 -sha256 -key ca.key -days 3650 -subj '/CN=Trivet CA' -config "$work/openssl.cnf" -extensions ca -out "$work/ca.crt"

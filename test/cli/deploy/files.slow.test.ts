@@ -44,7 +44,9 @@ it('reads the destinations that trivet init has listed, unless an argument names
 
 it('git adds the configuration, and no secret', async () => {
   const { shell } = await initialized()
-  shell(`printf mine > .gitignore; touch mine; git init -q; ${certificates} n1=kv1.test`)
+  shell(
+    `printf mine > .gitignore; touch mine shop.token first.backup; git init -q; ${certificates} n1=kv1.test`,
+  )
   expect(shell('git ls-files --others --exclude-standard').trim().split('\n')).toEqual([
     '.gitignore',
     'ca.crt',
