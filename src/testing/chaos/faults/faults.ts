@@ -119,7 +119,7 @@ const processFaults: readonly Fault[] = [
       }
       if (newLeaders.length > 0) outcomes.unshift(`handed leadership to ${newLeaders.join(', ')}`)
       return {
-        description: outcomes.join('; ') || `${wanted[0]} led already`,
+        description: outcomes.join(', and then ') || `${wanted[0]} led already`,
         nodes: newLeaders,
         heal: nothingToHeal,
       }
