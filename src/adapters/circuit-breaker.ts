@@ -8,7 +8,7 @@
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
 import { rangeOptionsOf } from '../sdk/model/options.ts'
 import { maxStaleOf } from '../sdk/model/staleness.ts'
-import { isTransient, isTrivetError, queueTimeoutErrors } from '../sdk/support/failures.ts'
+import { isTransient, isTrivetError, queueTimeoutMessage } from '../sdk/support/failures.ts'
 import { hasIsolatedRequests } from '../sdk/support/runtime.ts'
 
 const probeIntervalMs = 1000
@@ -111,7 +111,7 @@ function isOutage(error: unknown): error is TrivetError {
     isTransient(error) &&
     error.code !== 'storage-full' &&
     error.code !== 'overloaded' &&
-    !queueTimeoutErrors.has(error)
+    error.message !== queueTimeoutMessage
   )
 }
 

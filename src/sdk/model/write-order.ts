@@ -4,8 +4,8 @@
 // The write may be sent when those writes have ended, or behind them in one batch, because a node keeps the
 // order within a batch. A write that has waited too long fails. It is never sent ahead of an earlier write.
 
-import { TrivetError } from '../../protocol/errors.ts'
-import { queueTimeoutErrors } from '../support/failures.ts'
+import type { TrivetError } from '../../protocol/errors.ts'
+import { queueTimeoutMessage, unsentWriteError } from '../support/failures.ts'
 import type { TimeoutHandler, Timeouts } from '../support/timeouts.ts'
 import { isWrite, type KeyBounds, type Operation } from './operations.ts'
 import { RangeMap, sortableKey, sortableRange } from './range-map.ts'
@@ -383,12 +383,7 @@ export class WriteOrderWait implements TimeoutHandler {
 
 /** The error of a write that timed out while it waited for an earlier write. */
 export function writeOrderTimeoutError(): TrivetError {
-  const error = new TrivetError(
-    'deadline-exceeded',
-    'The write was not sent: it timed out behind earlier writes of this client; make fewer calls at once, or raise the timeout',
-  )
-  queueTimeoutErrors.add(error)
-  return error
+  return unsentWriteError(queueTimeoutMessage)
 }
 
 /**

@@ -1,7 +1,7 @@
 // Classifies errors: a refusal by Trivet, a temporary outage that a retry may outlast, or a bug in the
 // caller's code.
 
-import type { TrivetError } from '../../protocol/errors.ts'
+import { TrivetError } from '../../protocol/errors.ts'
 import { isInstance } from './runtime.ts'
 
 /**
@@ -21,8 +21,22 @@ export function isTransient(error: unknown): boolean {
 /** For each error that a node has sent, the revision that the node had reached when it sent the error. */
 export const nodeRevisionByError = new WeakMap<TrivetError, number>()
 
-/** The errors of writes that timed out in the client's own queue. They say nothing about the cluster. */
-export const queueTimeoutErrors = new WeakSet<TrivetError>()
+/** Marks a write that timed out in the client's own queue, which says nothing about the cluster. */
+export const queueTimeoutMessage =
+  'The write was not sent: it timed out behind earlier writes of this client; make fewer calls at once, or raise the timeout'
+
+/**
+ * The error of a write that has waited too long to be sent. It has no stack trace, which would show none of the
+ * caller's code. Under an overload, the traces would take the time that the other writes need.
+ */
+export function unsentWriteError(message: string): TrivetError {
+  const limit: unknown = Reflect.get(Error, 'stackTraceLimit')
+  // Unlike an assignment, this does not throw if `Error` is frozen.
+  Reflect.set(Error, 'stackTraceLimit', 0)
+  const error = new TrivetError('deadline-exceeded', message)
+  Reflect.set(Error, 'stackTraceLimit', limit)
+  return error
+}
 
 /**
  * Tells a programming error from a network failure, which `fetch` both reports as a `TypeError`. The pattern

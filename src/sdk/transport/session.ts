@@ -4,6 +4,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { headers as fieldNames } from '../../protocol/rest.ts'
 import { writeOrderTimeoutError } from '../model/write-order.ts'
+import { unsentWriteError } from '../support/failures.ts'
 import { oncePerTick } from '../support/runtime.ts'
 import { abortable } from '../support/sleep.ts'
 
@@ -393,8 +394,7 @@ class ServerSession {
 }
 
 function sessionTimeoutError(): TrivetError {
-  return new TrivetError(
-    'deadline-exceeded',
+  return unsentWriteError(
     `The write was not sent: it timed out waiting for a session, or behind ${maxOpenWrites} writes in flight`,
   )
 }
