@@ -93,6 +93,7 @@ async function upgradeFrom(version: string): Promise<void> {
     await follow('upgrading', 'Finish an upgrade')
     assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
     if (hasOlderFormats) await fails(back, /way back to 0.5.0 is closed/)
+    else await run(back, /restart n\d.*Trivet 0\.6\.0.*Healthy members: 3 of 3/s)
   })
 }
 
