@@ -82,7 +82,8 @@ async function upgradeFrom(version: string): Promise<void> {
   // Only 0.5.0 has older formats than today's.
   const hasOlderFormats = version === '0.5.0'
   await besideWriter(async () => {
-    await run(deploy, healthy)
+    const logins = hasOlderFormats ? '' : 'n1=root@10.0.0.1 n2=root@10.0.0.2 n3=root@10.0.0.3'
+    await run(`${deploy} ${logins}`, healthy)
     await run(
       'trivet status',
       hasOlderFormats ? /is open/ : /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s,
