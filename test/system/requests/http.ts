@@ -34,7 +34,7 @@ export function httpRequest(draw: Draw, input: HttpInput): Request {
     mayUseOldGrants:
       input.query?.['consistency'] === 'stale' ||
       input.query?.['maxStale'] !== undefined ||
-      ['/v1/cluster', '/metrics', '/v1/batch'].includes(input.route),
+      ['/v1/cluster', '/metrics', '/v1/batch', '/v1/sessions'].includes(input.route),
     send: async (sender) => {
       const agent = new http.Agent({ keepAlive: true, maxSockets: 1 })
       try {
