@@ -27,9 +27,19 @@ const burstTimeFraction = 0.45
 
 /**
  * A refusal at `minDelayMs` shows a lasting flood, and not just an impatient call. The team is then held to
- * `normalDelayMs`, until none of its calls was refused for `endsAfterMs`.
+ * `normalDelayMs`, until that delay has refused none of its calls for `endsAfterMs`.
  */
 const lastingFlood = { minDelayMs: 2000, endsAfterMs: 5000 } as const
+
+/** A lasting flood, since it last put apply behind. */
+type Flood = {
+  readonly endsAt: number
+  /**
+   * Doubles with each round trip, as in TCP's slow start. Otherwise thousands of calls would enter the log each time
+   * that apply catches up, before the first of them could delay it.
+   */
+  maxOpenCalls: number
+}
 
 /** A flood delays apply step by step. A jump from the normal delay to this one is a stall. */
 const minStallMs = 1800
@@ -46,7 +56,7 @@ export class FloodLimit {
   readonly #openCallsByTeam = new Map<string, number>()
   /** Calls that have ended without an outcome still count, or clients that give up early could fill the log. */
   readonly #abandonedCalls = new Set<{ readonly team: string; readonly endedAt: number }>()
-  readonly #floodEndsAtByTeam = new Map<string, number>()
+  readonly #floodsByTeam = new Map<string, Flood>()
   /**
    * The delay before this time was a stall, which says nothing about the load. Undefined until apply advances
    * while it is behind, because a stall may still go on.
@@ -60,30 +70,38 @@ export class FloodLimit {
 
   /** Returns the error for a new call, or undefined if the call may be proposed. */
   refuse(team: string, deadline: number): TrivetError | undefined {
-    if ((this.#openCallsByTeam.get(team) ?? 0) < guaranteedCalls) return undefined
+    const openCalls = this.#openCallsByTeam.get(team) ?? 0
+    if (openCalls < guaranteedCalls) return undefined
     const now = this.#options.clock.monotonic()
-    const isFlooding = this.#floodEndsAtByTeam.has(team)
+    const flood = this.#floodsByTeam.get(team)
+    const isFlooding = flood !== undefined
     const fullDelayMs = this.#options.applyDelayMs()
     const delayMs = isFlooding ? fullDelayMs : Math.min(fullDelayMs, now - (this.#stallEndedAt ?? now))
     if (delayMs <= Math.max(normalDelayMs, isFlooding ? 0 : burstTimeFraction * (deadline - now)))
-      return undefined
+      return isFlooding && openCalls >= flood.maxOpenCalls ? floodError : undefined
     if (isFlooding || delayMs >= lastingFlood.minDelayMs)
-      this.#floodEndsAtByTeam.set(team, now + lastingFlood.endsAfterMs)
+      this.#floodsByTeam.set(team, { endsAt: now + lastingFlood.endsAfterMs, maxOpenCalls: guaranteedCalls })
     return floodError
   }
 
   /** Counts a proposed call as open. */
   track(team: string, proposal: Promise<CommandResults>): void {
     this.#count(team, 1)
+    const flood = this.#floodsByTeam.get(team)
     void proposal.then(
-      (results) => this.#end(team, { isAbandoned: results.some(isOutcomeUnknown) }),
-      () => this.#end(team, { isAbandoned: true }),
+      (results) => (results.some(isOutcomeUnknown) ? this.#abandon(team) : this.#end(team, flood)),
+      () => this.#abandon(team),
     )
   }
 
-  #end(team: string, { isAbandoned }: { readonly isAbandoned: boolean }): void {
-    if (isAbandoned) this.#abandonedCalls.add({ team, endedAt: this.#options.clock.monotonic() })
-    else this.#count(team, -1)
+  /** `flood` is from the time of the proposal, so that the end of a backlog makes no room for the next one. */
+  #end(team: string, flood: Flood | undefined): void {
+    this.#count(team, -1)
+    if (flood !== undefined) flood.maxOpenCalls += 1
+  }
+
+  #abandon(team: string): void {
+    this.#abandonedCalls.add({ team, endedAt: this.#options.clock.monotonic() })
   }
 
   /** Call this at every tick of the replica. */
@@ -94,8 +112,7 @@ export class FloodLimit {
     else if (appliedIndex > this.#appliedIndexAtLastTick)
       this.#stallEndedAt ??= delayMs >= minStallMs ? now : Number.NEGATIVE_INFINITY
     this.#appliedIndexAtLastTick = appliedIndex
-    for (const [team, endsAt] of this.#floodEndsAtByTeam)
-      if (endsAt <= now) this.#floodEndsAtByTeam.delete(team)
+    for (const [team, { endsAt }] of this.#floodsByTeam) if (endsAt <= now) this.#floodsByTeam.delete(team)
     for (const call of this.#abandonedCalls) {
       if (now - call.endedAt < delayMs) break
       this.#abandonedCalls.delete(call)

@@ -642,6 +642,22 @@ describe('a flood of small writes', () => {
     expect(admits()).toBe(true)
   })
 
+  it('may double its open calls with each round trip after apply has caught up, and is free after 5 s', async () => {
+    const { progress, inLog, apply, admits } = await flooded(3000, 1000)
+    const admittedAfterRoundTrip = async (ms: number) => {
+      progress.delayMs = 0
+      for (const end of inLog.splice(0)) end()
+      await apply(ms)
+      return Array.from({ length: 1500 }).filter(() => admits()).length
+    }
+    expect(admits()).toBe(false)
+    for (const calls of [256, 512, 1024]) expect(await admittedAfterRoundTrip(100)).toBe(calls)
+    progress.delayMs = 401
+    expect(admits()).toBe(false)
+    expect(await admittedAfterRoundTrip(4999)).toBe(256)
+    expect(await admittedAfterRoundTrip(1)).toBe(1500)
+  })
+
   it('is not held to a short delay because of an impatient call, or of another team', async () => {
     const { progress, admits } = await flooded(1000)
     expect([admits(undefined, { deadline: 1000 }), admits()]).toEqual([false, true])
