@@ -233,14 +233,10 @@ export class Call {
     return false
   }
 
-  /** Waits for an id. Rejects as `WriteIdSource.take` does. */
-  async takeWriteId(dropIfLate: (now: number) => boolean): Promise<void> {
-    this.#writeId = await this.#credential.writeIdSource.take({
-      deadline: this.deadline,
-      signal: this.request.signal,
-      dropIfLate,
-    })
-    if (this.hasEnded) this.#writeId.markWriteEnded()
+  /** Gives the write the id that it has waited for. */
+  setWriteId(writeId: WriteId): void {
+    this.#writeId = writeId
+    if (this.hasEnded) writeId.markWriteEnded()
   }
 
   /** Gives up the id of an expired session. No attempt may be in flight, or have an unknown outcome. */

@@ -66,15 +66,23 @@ export interface WriteIdSource {
    * if other writes are waiting for one.
    */
   tryTakeForBatch?(now: number): WriteId | undefined
-  take(waitLimits: WriteIdWait): Promise<WriteId>
+  /** Waits for an id, and calls one of the wait's callbacks, possibly at once. */
+  take(wait: WriteIdWait): void
 }
 
 /** The limits of a wait. `deadline` is a value of `performance.now()`. */
 export type WaitLimits = { readonly deadline: number; readonly signal?: AbortSignal | undefined }
 
+/**
+ * A wait reports through callbacks, which must not throw. Under an overload, 100,000 writes may wait and then fail,
+ * and their promises and exceptions would take the time that the other writes need.
+ */
 type WriteIdWait = WaitLimits & {
   /** Called in the turn of a write that has waited behind other writes. If it returns true, the wait fails. */
   readonly dropIfLate?: (now: number) => boolean
+  readonly onWriteId: (writeId: WriteId) => void
+  /** Called with the error from opening a session, with the signal's reason, or with `deadline-exceeded`. */
+  readonly onFailure: (error: unknown) => void
 }
 
 /**
@@ -82,8 +90,8 @@ type WriteIdWait = WaitLimits & {
  * writes, because a session costs a round trip, and the server keeps it in memory for ten minutes.
  */
 export class IdempotencyKeyPerWrite implements WriteIdSource {
-  async take(): Promise<WriteId> {
-    return this.tryTake()
+  take({ onWriteId }: WriteIdWait): void {
+    onWriteId(this.tryTake())
   }
 
   tryTake(): WriteId {
@@ -139,27 +147,30 @@ export class WriteSession implements WriteIdSource {
     return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
-  /**
-   * Waits for an id for one write. Rejects with the error from opening a session, with the signal's reason,
-   * or with `deadline-exceeded`. The write was then not sent.
-   */
-  async take(waitLimits: WriteIdWait): Promise<WriteId> {
-    let lastOpenError: TrivetError | undefined
-    for (;;) {
-      const now = performance.now()
-      const session = this.#currentOrNewSession(now)
-      const seq = session.takeSequenceNumber(now)
-      if (seq !== undefined) return this.#createWriteId(session, seq)
-      const wakeReason = await session.waitForSequenceNumber(waitLimits)
-      if (typeof wakeReason === 'number') return this.#createWriteId(session, wakeReason)
-      if (wakeReason === 'dropped') throw writeOrderTimeoutError()
-      if (wakeReason === 'timeout') throw lastOpenError ?? sessionTimeoutError()
-      if (wakeReason === 'retry') continue
+  take(wait: WriteIdWait, lastOpenError?: TrivetError): void {
+    const now = performance.now()
+    const session = this.#currentOrNewSession(now)
+    const onWake = (reason: WakeReason): void => {
+      if (typeof reason === 'number') wait.onWriteId(this.#createWriteId(session, reason))
+      else if (reason === 'aborted') wait.onFailure(wait.signal?.reason)
+      else if (reason === 'dropped') wait.onFailure(writeOrderTimeoutError())
+      else if (reason === 'timeout') wait.onFailure(lastOpenError ?? sessionTimeoutError())
+      else if (reason === 'retry') this.#takeAgain(wait, lastOpenError)
       // Opening the session has failed. After a temporary error this write tries again, because another write
       // may have started that attempt, and this write may have more time left.
-      if (!(wakeReason.error instanceof TrivetError) || !wakeReason.error.retryable) throw wakeReason.error
-      lastOpenError = wakeReason.error
+      else if (reason.error instanceof TrivetError && reason.error.retryable)
+        this.#takeAgain(wait, reason.error)
+      else wait.onFailure(reason.error)
     }
+    const seq = session.takeSequenceNumber(now)
+    if (seq !== undefined) onWake(seq)
+    else if (wait.signal?.aborted) onWake('aborted')
+    else session.waitForSequenceNumber(wait, onWake)
+  }
+
+  /** Waits for a microtask, because writes are woken in the middle of a change of sessions. */
+  #takeAgain(wait: WriteIdWait, lastOpenError: TrivetError | undefined): void {
+    void Promise.resolve().then(() => this.take(wait, lastOpenError))
   }
 
   #createWriteId(session: ServerSession, seq: number): WriteId {
@@ -219,7 +230,11 @@ export class IsolatedWriteSession implements WriteIdSource {
     return seq === undefined ? undefined : new SessionWriteId(session, seq, this.#onExpired)
   }
 
-  async take({ deadline, signal }: WaitLimits): Promise<WriteId> {
+  take(wait: WriteIdWait): void {
+    this.#openAndTake(wait).then(wait.onWriteId, wait.onFailure)
+  }
+
+  async #openAndTake({ deadline, signal }: WaitLimits): Promise<WriteId> {
     while (performance.now() < deadline) {
       const writeId = this.tryTake(performance.now())
       if (writeId !== undefined) return writeId
@@ -268,9 +283,9 @@ class SessionWriteId implements WriteId, SessionSequenceNumber {
 
 /**
  * Why a write stopped waiting for a sequence number: it has this number, another session may have one, the
- * deadline is near or has passed, or the session could not be opened.
+ * deadline is near or has passed, its signal has aborted, or the session could not be opened.
  */
-type WakeReason = number | 'retry' | 'dropped' | 'timeout' | { readonly error: unknown }
+type WakeReason = number | 'retry' | 'dropped' | 'timeout' | 'aborted' | { readonly error: unknown }
 
 /**
  * The client's record of one session on the server. The record is created when the client requests the
@@ -358,22 +373,21 @@ class ServerSession {
     for (const wakeWrite of [...this.#waitingWrites.keys()]) wakeWrite(reason)
   }
 
-  /** Waits behind the writes that already wait. Rejects with the signal's reason. */
-  waitForSequenceNumber({ deadline, signal, dropIfLate }: WriteIdWait): Promise<WakeReason> {
-    signal?.throwIfAborted()
-    return new Promise((resolve, reject) => {
-      const settle = (settlePromise: () => void): void => {
-        clearTimeout(timer)
-        signal?.removeEventListener('abort', onAbort)
-        this.#waitingWrites.delete(wakeWrite)
-        settlePromise()
-      }
-      const wakeWrite = (wakeReason: WakeReason): void => settle(() => resolve(wakeReason))
-      const onAbort = (): void => settle(() => reject(signal?.reason))
-      const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
-      signal?.addEventListener('abort', onAbort, { once: true })
-      this.#waitingWrites.set(wakeWrite, dropIfLate)
-    })
+  /** Waits behind the writes that already wait, and calls `onWake` once. The signal must not be aborted. */
+  waitForSequenceNumber(
+    { deadline, signal, dropIfLate }: WriteIdWait,
+    onWake: (reason: WakeReason) => void,
+  ): void {
+    const wakeWrite = (reason: WakeReason): void => {
+      if (!this.#waitingWrites.delete(wakeWrite)) return
+      clearTimeout(timer)
+      signal?.removeEventListener('abort', onAbort)
+      onWake(reason)
+    }
+    const onAbort = (): void => wakeWrite('aborted')
+    const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
+    signal?.addEventListener('abort', onAbort)
+    this.#waitingWrites.set(wakeWrite, dropIfLate)
   }
 
   #handOutNumbers({ dropsLateWrites }: { readonly dropsLateWrites: boolean }): void {

@@ -3,7 +3,17 @@
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import { IdempotencyKeyPerWrite, type WriteId, WriteSession } from '../../../src/sdk/transport/session.ts'
+import {
+  IdempotencyKeyPerWrite,
+  type WaitLimits,
+  type WriteId,
+  type WriteIdSource,
+  WriteSession,
+} from '../../../src/sdk/transport/session.ts'
+
+function takeId(source: WriteIdSource, limits: WaitLimits): Promise<WriteId> {
+  return new Promise((onWriteId, onFailure) => source.take({ ...limits, onWriteId, onFailure }))
+}
 
 function deadlineIn(milliseconds = 5000): { readonly deadline: number } {
   return { deadline: performance.now() + milliseconds }
@@ -20,7 +30,7 @@ function sessions(): { readonly session: WriteSession; readonly opened: () => nu
 }
 
 function take(session: WriteSession, count: number): Promise<WriteId[]> {
-  return Promise.all(Array.from({ length: count }, () => session.take(deadlineIn())))
+  return Promise.all(Array.from({ length: count }, () => takeId(session, deadlineIn())))
 }
 
 it('opens one session, however many writes begin at once', async () => {
@@ -42,7 +52,7 @@ it("a write's session header acknowledges the highest sequence number up to whic
   first?.markWriteEnded()
   expect(third?.header()[1]).toBe('s1; seq=3; acked=2')
   third?.markWriteEnded()
-  expect((await session.take(deadlineIn())).header()[1]).toBe('s1; seq=4; acked=3')
+  expect((await takeId(session, deadlineIn())).header()[1]).toBe('s1; seq=4; acked=3')
 })
 
 it('opens at most four sessions for slow writes, and returns to a session that is free again', async () => {
@@ -63,14 +73,14 @@ it('allows 1,024 writes in flight, and starts further writes in order as earlier
   const open = await take(session, 1024)
   const order: number[] = []
   const waiting = [1, 2, 3].map(async (n) => {
-    const writeId = await session.take(deadlineIn())
+    const writeId = await takeId(session, deadlineIn())
     order.push(n)
     return writeId
   })
   open[1]?.markWriteEnded()
   open[2]?.markWriteEnded()
   // The lowest number is still open, so the window has not moved.
-  await expect(session.take(deadlineIn(20))).rejects.toMatchObject({
+  await expect(takeId(session, deadlineIn(20))).rejects.toMatchObject({
     code: 'deadline-exceeded',
     outcome: 'none',
   })
@@ -86,7 +96,7 @@ it('finishing a write twice does not mark the write 1,024 sequence numbers later
   const { session } = sessions()
   const earlier = await take(session, 1024)
   for (const write of earlier) write.markWriteEnded()
-  const later = await session.take(deadlineIn())
+  const later = await takeId(session, deadlineIn())
   earlier[0]?.markWriteEnded()
   expect(later.header()[1]).toBe('s1; seq=1025; acked=1024')
 })
@@ -95,8 +105,8 @@ it('a write that is aborted while it waits for a sequence number does not use up
   const { session } = sessions()
   const [lowest] = await take(session, 1024)
   const aborter = new AbortController()
-  const aborted = session.take({ ...deadlineIn(), signal: aborter.signal })
-  const next = session.take(deadlineIn())
+  const aborted = takeId(session, { ...deadlineIn(), signal: aborter.signal })
+  const next = takeId(session, deadlineIn())
   aborter.abort('enough')
   await expect(aborted).rejects.toBe('enough')
   lowest?.markWriteEnded()
@@ -108,10 +118,10 @@ it('opens exactly one new session when the old session has expired', async () =>
   const [first, second] = await take(session, 2)
   first?.markSessionExpired()
   second?.markSessionExpired()
-  const writeId = await session.take(deadlineIn())
+  const writeId = await takeId(session, deadlineIn())
   first?.markSessionExpired()
   expect(writeId.header()[1]).toBe('s2; seq=1; acked=0')
-  expect((await session.take(deadlineIn())).header()[1]).toBe('s2; seq=2; acked=0')
+  expect((await takeId(session, deadlineIn())).header()[1]).toBe('s2; seq=2; acked=0')
   expect(opened()).toBe(2)
 })
 
@@ -122,7 +132,7 @@ it('the client retries opening its session after a no-leader error, while the wa
     if (refusal !== undefined) throw refusal
     return 's3'
   })
-  expect((await session.take(deadlineIn())).header()[1]).toBe('s3; seq=1; acked=0')
+  expect((await takeId(session, deadlineIn())).header()[1]).toBe('s3; seq=1; acked=0')
 })
 
 it('a write fails with the error that kept the session from opening', async () => {
@@ -133,15 +143,15 @@ it('a write fails with the error that kept the session from opening', async () =
       asked += 1
       return asked === 1 ? Promise.reject(new TrivetError(code, 'no')) : new Promise(() => {})
     })
-    await expect(session.take(deadlineIn(30))).rejects.toMatchObject({ code })
+    await expect(takeId(session, deadlineIn(30))).rejects.toMatchObject({ code })
     expect(asked).toBe(code === 'no-leader' ? 2 : 1)
   }
 })
 
 it('a client that uses idempotency keys instead of a session gives each write its own key, the same for every attempt', async () => {
   const keys = new IdempotencyKeyPerWrite()
-  const one = await keys.take()
-  const other = await keys.take()
+  const one = await takeId(keys, deadlineIn())
+  const other = await takeId(keys, deadlineIn())
   expect(one.header()).toEqual(['Idempotency-Key', expect.stringMatching(/^[0-9a-f]{32}$/)])
   expect(one.header()).toEqual(one.header())
   expect(other.header()).not.toEqual(one.header())
