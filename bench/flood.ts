@@ -1,13 +1,25 @@
 // Measures how many plain writes three nodes complete, and then offers them a multiple of that in an open loop,
-// beside a client of another team. The figures are those of the calls that were due in the second half of a load.
+// beside a client of another team. `done` counts the calls that succeeded during the second half of a load. The other
+// figures are of the calls that were due in that half, and sent. If `offered` is too low, the clients were the limit.
 //
 //   node bench/flood.ts [--loads put,set,setMany] [--factors 0.5,2] [--seconds 12] [--capacity N] [--release DIR]
 //   node bench/flood.ts --etcd --loads put
 
 import assert from 'node:assert/strict'
-import { connect, type Socket } from 'node:net'
-import { setTimeout as delay } from 'node:timers/promises'
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import {
+  type Call,
+  type EndedCall,
+  type Loop,
+  type Outcome,
+  requestText,
+  runLoop,
+  sendTo,
+} from './loads/flood-client.ts'
+import type { FloodJob } from './loads/flood-worker.ts'
 import { spreadOf } from './statistics.ts'
 import { Cluster } from './systems/cluster.ts'
 import type { Exchange } from './systems/engine.ts'
@@ -15,10 +27,11 @@ import { installedEtcd } from './systems/etcd.ts'
 import { exchange } from './systems/http.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
-type Outcome = 'done' | 'refused' | 'unknown'
-type Call = (n: number) => Promise<Outcome>
-/** `callers` is the number of waiting callers with which the capacity is measured. */
-type Load = { readonly call: Call; readonly callers: number }
+type Load = {
+  readonly clients: readonly ((loop: Loop) => Promise<EndedCall[]>)[]
+  /** How many waiting callers each client has while the capacity is measured. */
+  readonly callers: number
+}
 
 const { values: flags } = parseArgs({
   options: {
@@ -31,46 +44,26 @@ const { values: flags } = parseArgs({
   },
 })
 const durationMs = 1000 * Number(flags.seconds)
-const capacityRun = { warmUpMs: 9000, ms: 4000 }
+const capacityRun = { fromMs: 9000, toMs: 13_000 }
+const secondHalf = { fromMs: durationMs / 2, toMs: durationMs }
 const value = 'v'.repeat(100)
-let callCount = 0
 
-function outcomeOf(response: string): Outcome {
-  if (response.startsWith('HTTP/1.1 20')) return 'done'
-  const isRefused = flags.etcd
-    ? response.includes('too many requests')
-    : !response.includes('outcome-unknown')
-  return isRefused ? 'refused' : 'unknown'
+function putLoad({ layout, urls }: Cluster, stack: AsyncDisposableStack): Load {
+  const clients = urls.map((url, at) => {
+    const key = `${at}-00000000`
+    const request = requestText(url, layout.put(key, Buffer.from(value)))
+    const job: FloodJob = { url, request, key, keyEncoding: flags.etcd ? 'base64' : 'utf8' }
+    const worker = stack.use(fork(join(import.meta.dirname, 'loads/flood-worker.ts'), [JSON.stringify(job)]))
+    worker.on('exit', () => assert(worker.killed, `The client of ${url} has crashed.`))
+    return async (loop: Loop) => {
+      worker.send(loop)
+      return (await once(worker, 'message'))[0]
+    }
+  })
+  return { clients, callers: 85 }
 }
 
-/** Sends over bare sockets, because with `node:http` this process is slower than the nodes. */
-function sendTo({ urls }: Cluster, requestOf: (n: number) => Exchange): Call {
-  const nodes = urls.map((url) => ({ url: new URL(url), idleSockets: [] as Socket[] }))
-  return (n) =>
-    new Promise((resolve) => {
-      const { url, idleSockets } = nodes[n % nodes.length] ?? assert.fail('no node')
-      while (idleSockets.at(-1)?.writable === false) idleSockets.pop()
-      const socket =
-        idleSockets.pop() ?? connect(Number(url.port), url.hostname).on('error', () => 'close follows')
-      const onClose = () => resolve('unknown')
-      // A node sends a small response in one piece.
-      socket.once('close', onClose).once('data', (response) => {
-        const text = String(response)
-        if (!text.includes('Connection: close')) idleSockets.push(socket.off('close', onClose))
-        resolve(outcomeOf(text))
-      })
-      const { method, path, headers, body = '' } = requestOf(n)
-      const lines = Object.entries({ ...headers, host: url.host, 'content-length': body.length })
-      socket.write(
-        `${method} ${path} HTTP/1.1\r\n${lines.map((line) => line.join(': ')).join('\r\n')}\r\n\r\n${body}`,
-      )
-    })
-}
-
-async function loadOf(name: string, cluster: Cluster, stack: AsyncDisposableStack): Promise<Load> {
-  const { layout, urls } = cluster
-  if (name === 'put')
-    return { callers: 256, call: sendTo(cluster, (n) => layout.put(`${n}`, Buffer.from(value))) }
+async function sdkLoad(name: string, { layout, urls }: Cluster, stack: AsyncDisposableStack): Promise<Load> {
   const target = layout.client(urls)
   if (target.type !== 'trivet' || (name !== 'set' && name !== 'setMany'))
     throw new Error(`--loads takes put, set and setMany, not "${name}".`)
@@ -89,52 +82,43 @@ async function loadOf(name: string, cluster: Cluster, stack: AsyncDisposableStac
       return error.outcome === 'none' ? 'refused' : 'unknown'
     }
   }
-  return { call, callers: name === 'set' ? 1500 : 9 }
+  return { clients: [(loop) => runLoop(loop, call)], callers: name === 'set' ? 1500 : 9 }
 }
 
 async function bystanderOf(cluster: Cluster): Promise<Call> {
+  const put = await putOfAnotherTeam(cluster)
+  const calls = cluster.urls.map((url) => sendTo(url, () => requestText(url, put)))
+  let turn = 0
+  return (n) => (calls[turn++ % calls.length] ?? assert.fail('no node'))(n)
+}
+
+async function putOfAnotherTeam(cluster: Cluster): Promise<Exchange> {
   const put = cluster.layout.put('bystander', Buffer.from(value))
-  if (flags.etcd) return sendTo(cluster, () => put)
+  if (flags.etcd) return put
   const { body } = await exchange(cluster.url(await cluster.leader()), {
     method: 'POST',
     path: '/v1/tokens',
     headers: { ...put.headers, 'content-type': 'application/json' },
     body: Buffer.from(JSON.stringify({ name: 'bystander', stores: ['default'] })),
   })
-  return sendTo(cluster, () => ({
-    ...put,
-    headers: { authorization: `Bearer ${JSON.parse(body).secret}` },
-  }))
+  return { ...put, headers: { authorization: `Bearer ${JSON.parse(body).secret}` } }
 }
 
-/** Returns the completed calls a second. */
-async function capacityOf({ call, callers }: Load): Promise<number> {
-  const countsFrom = performance.now() + capacityRun.warmUpMs
-  const isOn = () => performance.now() < countsFrom + capacityRun.ms
-  let done = 0
-  const callInLoop = async () => {
-    while (isOn())
-      if ((await call(callCount++)) === 'done' && performance.now() > countsFrom && isOn()) done++
-  }
-  await Promise.all(Array.from({ length: callers }, callInLoop))
-  return (1000 * done) / capacityRun.ms
+async function runOnAllClients({ clients }: Load, loop: Loop): Promise<EndedCall[]> {
+  return (await Promise.all(clients.map((run) => run(loop)))).flat()
 }
 
-/** Returns the latencies by outcome. A call that this process was too busy to start in time is left out. */
-async function offer(perSecond: number, call: Call): Promise<Record<Outcome, number[]>> {
-  const latencies: Record<Outcome, number[]> = { done: [], refused: [], unknown: [] }
-  const begunAt = performance.now()
-  const calls: Promise<unknown>[] = []
-  for (let ms = 0; ms < durationMs; ms = performance.now() - begunAt) {
-    while (calls.length < (perSecond * ms) / 1000) {
-      const dueMs = (1000 * calls.length) / perSecond
-      const record = (outcome: Outcome) => latencies[outcome].push(performance.now() - begunAt - dueMs)
-      calls.push(call(callCount++).then(dueMs < durationMs / 2 ? undefined : record))
-    }
-    await delay(5)
-  }
-  await Promise.all(calls)
-  return latencies
+function withOutcome(calls: readonly EndedCall[], outcome: Outcome): EndedCall[] {
+  return calls.filter((call) => call.outcome === outcome)
+}
+
+function donePerSecond(calls: readonly EndedCall[], { fromMs, toMs }: typeof secondHalf): number {
+  const done = withOutcome(calls, 'done').filter(({ endMs }) => endMs >= fromMs && endMs < toMs)
+  return (1000 * done.length) / (toMs - fromMs)
+}
+
+function isSentInSecondHalf({ dueMs, outcome }: EndedCall): boolean {
+  return dueMs >= secondHalf.fromMs && outcome !== 'unsent'
 }
 
 const engine = flags.etcd
@@ -149,25 +133,28 @@ for (const name of flags.loads.split(',')) {
   await using cluster = await Cluster.start(engine, 3, { threads: 2 })
   await using stack = new AsyncDisposableStack()
   const bystander = await bystanderOf(cluster)
-  const load = await loadOf(name, cluster, stack)
-  const measuredCapacity = await capacityOf(load)
+  const load = name === 'put' ? putLoad(cluster, stack) : await sdkLoad(name, cluster, stack)
+  const closedLoop = { callers: load.callers, durationMs: capacityRun.toMs }
+  const measuredCapacity = donePerSecond(await runOnAllClients(load, closedLoop), capacityRun)
   const capacity = Number(flags.capacity ?? measuredCapacity)
   const possibleCalls = (capacity * durationMs) / 2000
   for (const factor of flags.factors.split(',').map(Number)) {
-    const [{ done, refused, unknown }, others] = await Promise.all([
-      offer(factor * capacity, load.call),
-      offer(10, bystander),
+    const [allCalls, allOthers] = await Promise.all([
+      runOnAllClients(load, { perSecond: (factor * capacity) / load.clients.length, durationMs }),
+      runLoop({ perSecond: 10, durationMs }, bystander),
     ])
-    const calls = done.length + refused.length + unknown.length
+    const calls = allCalls.filter(isSentInSecondHalf)
+    const others = allOthers.filter(isSentInSecondHalf)
+    const latencies = withOutcome(calls, 'done').map(({ dueMs, endMs }) => endMs - dueMs)
     const cells = [
       name,
       measuredCapacity.toFixed(0),
-      percent(calls / possibleCalls),
-      percent(done.length / possibleCalls),
-      percent(refused.length / calls),
-      percent(unknown.length / calls),
-      done.length === 0 ? '' : spreadOf(done).median.toFixed(0),
-      `${others.refused.length + others.unknown.length} of ${Object.values(others).flat().length}`,
+      percent(calls.length / possibleCalls),
+      percent(donePerSecond(allCalls, secondHalf) / capacity),
+      percent(withOutcome(calls, 'refused').length / calls.length),
+      percent(withOutcome(calls, 'unknown').length / calls.length),
+      latencies.length === 0 ? '' : spreadOf(latencies).median.toFixed(0),
+      `${others.length - withOutcome(others, 'done').length} of ${others.length}`,
     ]
     console.log(`| ${cells.join(' | ')} |`)
   }
