@@ -1,6 +1,7 @@
 // Measures how many plain writes three nodes complete, and then offers them a multiple of that in an open loop,
 // beside a client of another team. `done` counts the calls that succeeded during the second half of a load. The other
 // figures are of the calls that were due in that half, and sent. If `offered` is too low, the clients were the limit.
+// A plain PUT has no timeout of its own here, so a late success shows only in the median.
 //
 //   node bench/flood.ts [--loads put,set,setMany] [--factors 0.5,2] [--seconds 12] [--capacity N] [--release DIR]
 //   node bench/flood.ts --etcd --loads put

@@ -31,15 +31,15 @@ const burstTimeFraction = 0.45
  */
 const lastingFlood = { minDelayMs: 2000, endsAfterMs: 5000 } as const
 
-/** A lasting flood, since it last put apply behind. */
-type Flood = {
-  readonly endsAt: number
-  /**
-   * Doubles with each round trip, as in TCP's slow start. Otherwise thousands of calls would enter the log each time
-   * that apply catches up, before the first of them could delay it.
-   */
-  maxOpenCalls: number
-}
+/**
+ * For this long after such a refusal, the team's open calls may only double with each round trip, as in TCP's slow
+ * start. Otherwise thousands would enter the log when apply catches up, before the first of them could delay it.
+ * A longer time would refuse the team's next burst, whose retries would then look like the flood.
+ */
+const slowStartMs = 1000
+
+/** A lasting flood, since the delay last refused one of its calls. */
+type Flood = { readonly refusedAt: number; maxOpenCalls: number }
 
 /** A flood delays apply step by step. A jump from the normal delay to this one is a stall. */
 const minStallMs = 1800
@@ -75,12 +75,13 @@ export class FloodLimit {
     const now = this.#options.clock.monotonic()
     const flood = this.#floodsByTeam.get(team)
     const isFlooding = flood !== undefined
+    const isStartingSlowly = isFlooding && now - flood.refusedAt < slowStartMs
     const fullDelayMs = this.#options.applyDelayMs()
     const delayMs = isFlooding ? fullDelayMs : Math.min(fullDelayMs, now - (this.#stallEndedAt ?? now))
     if (delayMs <= Math.max(normalDelayMs, isFlooding ? 0 : burstTimeFraction * (deadline - now)))
-      return isFlooding && openCalls >= flood.maxOpenCalls ? floodError : undefined
+      return isStartingSlowly && openCalls >= flood.maxOpenCalls ? floodError : undefined
     if (isFlooding || delayMs >= lastingFlood.minDelayMs)
-      this.#floodsByTeam.set(team, { endsAt: now + lastingFlood.endsAfterMs, maxOpenCalls: guaranteedCalls })
+      this.#floodsByTeam.set(team, { refusedAt: now, maxOpenCalls: guaranteedCalls })
     return floodError
   }
 
@@ -112,7 +113,8 @@ export class FloodLimit {
     else if (appliedIndex > this.#appliedIndexAtLastTick)
       this.#stallEndedAt ??= delayMs >= minStallMs ? now : Number.NEGATIVE_INFINITY
     this.#appliedIndexAtLastTick = appliedIndex
-    for (const [team, { endsAt }] of this.#floodsByTeam) if (endsAt <= now) this.#floodsByTeam.delete(team)
+    for (const [team, { refusedAt }] of this.#floodsByTeam)
+      if (now - refusedAt >= lastingFlood.endsAfterMs) this.#floodsByTeam.delete(team)
     for (const call of this.#abandonedCalls) {
       if (now - call.endedAt < delayMs) break
       this.#abandonedCalls.delete(call)

@@ -642,7 +642,7 @@ describe('a flood of small writes', () => {
     expect(admits()).toBe(true)
   })
 
-  it('may double its open calls with each round trip after apply has caught up, and is free after 5 s', async () => {
+  it('may double its open calls with each round trip after apply has caught up, and is free after 1 s', async () => {
     const { progress, inLog, apply, admits } = await flooded(3000, 1000)
     const admittedAfterRoundTrip = async (ms: number) => {
       progress.delayMs = 0
@@ -654,7 +654,7 @@ describe('a flood of small writes', () => {
     for (const calls of [256, 512, 1024]) expect(await admittedAfterRoundTrip(100)).toBe(calls)
     progress.delayMs = 401
     expect(admits()).toBe(false)
-    expect(await admittedAfterRoundTrip(4999)).toBe(256)
+    expect(await admittedAfterRoundTrip(999)).toBe(256)
     expect(await admittedAfterRoundTrip(1)).toBe(1500)
   })
 

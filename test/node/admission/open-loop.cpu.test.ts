@@ -95,6 +95,23 @@ it('a burst of plain writes that fits into their timeout succeeds', () =>
     expect(new Set(burst)).toEqual(new Set(['done']))
   }))
 
+it('bursts with retries do not keep a team limited after its flood', () =>
+  withCapacity(150, async (cluster) => {
+    await offer({ perSecond: 300, seconds: 7 }, (n) => put(cluster, `flood/${n}`).then(outcomeOf))
+    const refusedBursts = new Set<number>()
+    for (const burst of [0, 1, 2, 3]) {
+      const writes = Array.from({ length: 450 }, async (_, n) => {
+        for (let attempt = 0; attempt < 3; attempt++) {
+          if ((await put(cluster, `${n}`).then(outcomeOf)) === 'done') return
+          refusedBursts.add(burst)
+          await sleep(1000)
+        }
+      })
+      await Promise.all([sleep(4500), ...writes])
+    }
+    expect([...refusedBursts].filter((burst) => burst > 0)).toEqual([])
+  }))
+
 it('stalls of apply that fit into the timeout fail no plain write', () =>
   withCapacity(1000, async (cluster, stallApply) => {
     for (const stallMs of [3000, 4000]) {
