@@ -75,7 +75,7 @@ export type WaitLimits = { readonly deadline: number; readonly signal?: AbortSig
 
 /**
  * A wait reports through callbacks, which must not throw. Under an overload, 100,000 writes may wait and then fail,
- * and their promises and exceptions would take the time that the other writes need.
+ * and their async functions and exceptions would take the time that the other writes need.
  */
 type WriteIdWait = WaitLimits & {
   /** Called in the turn of a write that has waited behind other writes. If it returns true, the wait fails. */
@@ -155,22 +155,17 @@ export class WriteSession implements WriteIdSource {
       else if (reason === 'aborted') wait.onFailure(wait.signal?.reason)
       else if (reason === 'dropped') wait.onFailure(writeOrderTimeoutError())
       else if (reason === 'timeout') wait.onFailure(lastOpenError ?? sessionTimeoutError())
-      else if (reason === 'retry') this.#takeAgain(wait, lastOpenError)
+      else if (reason === 'retry') this.take(wait, lastOpenError)
       // Opening the session has failed. After a temporary error this write tries again, because another write
       // may have started that attempt, and this write may have more time left.
-      else if (reason.error instanceof TrivetError && reason.error.retryable)
-        this.#takeAgain(wait, reason.error)
+      else if (reason.error instanceof TrivetError && reason.error.retryable) this.take(wait, reason.error)
       else wait.onFailure(reason.error)
     }
     const seq = session.takeSequenceNumber(now)
     if (seq !== undefined) onWake(seq)
     else if (wait.signal?.aborted) onWake('aborted')
-    else session.waitForSequenceNumber(wait, onWake)
-  }
-
-  /** Waits for a microtask, because writes are woken in the middle of a change of sessions. */
-  #takeAgain(wait: WriteIdWait, lastOpenError: TrivetError | undefined): void {
-    void Promise.resolve().then(() => this.take(wait, lastOpenError))
+    // The promise keeps the write in its caller's async context, which a custom `fetch` may read.
+    else void session.waitForSequenceNumber(wait).then(onWake)
   }
 
   #createWriteId(session: ServerSession, seq: number): WriteId {
@@ -373,21 +368,20 @@ class ServerSession {
     for (const wakeWrite of [...this.#waitingWrites.keys()]) wakeWrite(reason)
   }
 
-  /** Waits behind the writes that already wait, and calls `onWake` once. The signal must not be aborted. */
-  waitForSequenceNumber(
-    { deadline, signal, dropIfLate }: WriteIdWait,
-    onWake: (reason: WakeReason) => void,
-  ): void {
-    const wakeWrite = (reason: WakeReason): void => {
-      if (!this.#waitingWrites.delete(wakeWrite)) return
-      clearTimeout(timer)
-      signal?.removeEventListener('abort', onAbort)
-      onWake(reason)
-    }
-    const onAbort = (): void => wakeWrite('aborted')
-    const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
-    signal?.addEventListener('abort', onAbort)
-    this.#waitingWrites.set(wakeWrite, dropIfLate)
+  /** Waits behind the writes that already wait. The signal must not be aborted. */
+  waitForSequenceNumber({ deadline, signal, dropIfLate }: WriteIdWait): Promise<WakeReason> {
+    return new Promise((resolve) => {
+      const wakeWrite = (reason: WakeReason): void => {
+        clearTimeout(timer)
+        signal?.removeEventListener('abort', onAbort)
+        this.#waitingWrites.delete(wakeWrite)
+        resolve(reason)
+      }
+      const onAbort = (): void => wakeWrite('aborted')
+      const timer = setTimeout(() => wakeWrite('timeout'), Math.max(0, deadline - performance.now()))
+      signal?.addEventListener('abort', onAbort)
+      this.#waitingWrites.set(wakeWrite, dropIfLate)
+    })
   }
 
   #handOutNumbers({ dropsLateWrites }: { readonly dropsLateWrites: boolean }): void {

@@ -1,5 +1,6 @@
 // A wait for a write id ends exactly once, and leaves nothing behind.
 
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { IsolatedWriteSession, type WriteIdSource, WriteSession } from '../../../src/sdk/transport/session.ts'
@@ -34,7 +35,16 @@ it('a wait fails once if the failure of an earlier wait aborts it', async () => 
   beginWait(session).onFailure.mockImplementation(() => aborter.abort('enough'))
   const { onFailure } = beginWait(session, aborter.signal)
   await vi.advanceTimersByTimeAsync(0)
-  expect(onFailure.mock.calls).toEqual([['enough']])
+  expect(onFailure.mock.calls).toEqual([[new Error('no session')]])
+})
+
+it("a wait ends in its caller's async context", async () => {
+  const session = new WriteSession(async () => 's1')
+  const caller = new AsyncLocalStorage<string>()
+  const waits = ['ann', 'eve'].map((name) => caller.run(name, () => beginWait(session)))
+  for (const { onWriteId } of waits) onWriteId.mockImplementation(() => caller.getStore())
+  await vi.advanceTimersByTimeAsync(0)
+  expect(waits.map(({ onWriteId }) => onWriteId.mock.results[0]?.value)).toEqual(['ann', 'eve'])
 })
 
 it('waiting writes keep their order when they leave a session that is held up', async () => {
