@@ -18,7 +18,7 @@ import type { SlowReadDetector } from './engine/slow-read-detector.ts'
 import type { StateGuard } from './engine/state-guard.ts'
 import type { Command, CommandOf, Operation } from './model/commands.ts'
 import { changeIndexKey, successorOf } from './rows/history-keys.ts'
-import { recordKey } from './rows/rows.ts'
+import { recordKey } from './rows/row-keys.ts'
 import {
   keyRangeOf,
   nameRangeOf,

@@ -14,7 +14,7 @@ import type { StateWriter } from './engine/writer.ts'
 import type { KeySpan } from './leveldb/compaction-steps.ts'
 import type { Purge } from './model/change.ts'
 import { changeIndexKey, historyTables, successorOf } from './rows/history-keys.ts'
-import { metaKey, recordKey, watchLogTables } from './rows/rows.ts'
+import { metaKey, recordKey, watchLogTables } from './rows/row-keys.ts'
 import type { WatchLog } from './watch-log/watch-log.ts'
 
 /**

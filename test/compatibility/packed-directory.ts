@@ -6,7 +6,8 @@ import { dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
 import { pack, unpack } from 'msgpackr'
 import { openLevel } from '../../src/store/apply/open.ts'
-import { decodeMeta, type Meta, metaKey } from '../../src/store/rows/rows.ts'
+import { metaKey } from '../../src/store/rows/row-keys.ts'
+import { decodeMeta, type Meta } from '../../src/store/rows/rows.ts'
 
 type Files = Readonly<Record<string, Uint8Array>>
 

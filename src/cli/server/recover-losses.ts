@@ -2,7 +2,7 @@
 
 import { isUtf8 } from 'node:buffer'
 import type { Salvage } from '../../node/storage/salvage.ts'
-import { isRecord, keyOfRecord, keySizeOfRecord, recordKey } from '../../store/rows/rows.ts'
+import { isRecord, keyOfRecord, keySizeOfRecord, recordKey } from '../../store/rows/row-keys.ts'
 import { salvagedStoreName } from '../../store/snapshots/consistent-rows.ts'
 import type { SalvageLoss } from '../../store/snapshots/salvage.ts'
 

@@ -16,21 +16,23 @@ import type { Token } from '../model/tokens.ts'
 import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
 import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import {
-  type BatchMarker,
   cleanCloseKey,
+  metaKey,
+  type ReplicatedTable,
+  snapshotLoadingKey,
+  tableOf,
+  tableRange,
+  unknownTableRanges,
+} from '../rows/row-keys.ts'
+import {
+  type BatchMarker,
   decodeBatchMarker,
   decodeMeta,
   decodeStore,
   decodeToken,
   digestOf,
   type Meta,
-  metaKey,
-  type ReplicatedTable,
   type StoreRow,
-  snapshotLoadingKey,
-  tableOf,
-  tableRange,
-  unknownTableRanges,
 } from '../rows/rows.ts'
 import { AuditTable } from '../tables/audit.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'

@@ -11,13 +11,8 @@ import type { Token } from '../model/tokens.ts'
 import type { UserQuota } from '../model/user-quota.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import {
-  type Digest,
-  keyOfRecord,
-  recordKey,
-  recordRangeWithPrefix,
-  storeNumberOfRecord,
-} from '../rows/rows.ts'
+import { keyOfRecord, recordKey, recordRangeWithPrefix, storeNumberOfRecord } from '../rows/row-keys.ts'
+import type { Digest } from '../rows/rows.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import type { PrefixUsage, SavedUsage } from './saved-usage.ts'
 

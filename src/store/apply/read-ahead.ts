@@ -14,7 +14,7 @@ import type { StateGuard } from '../engine/state-guard.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { isRecord, keySizeOfRecord } from '../rows/rows.ts'
+import { isRecord, keySizeOfRecord } from '../rows/row-keys.ts'
 import {
   keyRangeOf,
   nameRangeOf,

@@ -14,7 +14,7 @@ import type { RecordMetadata } from '../rows/history-rows.ts'
 import { checkRecord, RecordView, rowName } from '../rows/record.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { keySizeOfRecord } from '../rows/rows.ts'
+import { keySizeOfRecord } from '../rows/row-keys.ts'
 import {
   findHidingTombstone,
   keyRangeOf,

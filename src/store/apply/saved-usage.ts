@@ -10,7 +10,8 @@ import type { Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { tableCodec, text, u8, u48 } from '../rows/layout.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { type Digest, type SealedRow, savedUsageRange } from '../rows/rows.ts'
+import { savedUsageRange } from '../rows/row-keys.ts'
+import type { Digest, SealedRow } from '../rows/rows.ts'
 
 /** Unless `isComplete`, the count stopped early, and the prefix has more than `keys` keys. */
 export type PrefixUsage = { keys: number; bytes: number; readonly isComplete: boolean }

@@ -20,7 +20,7 @@ import type { SettingChanges } from '../model/settings.ts'
 import type { AppChanges, StoreDefinition } from '../model/stores.ts'
 import type { Grant, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
-import { maxStoreNumber } from '../rows/rows.ts'
+import { maxStoreNumber } from '../rows/row-keys.ts'
 import {
   anyLength,
   bytes,

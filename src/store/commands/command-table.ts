@@ -16,7 +16,7 @@ import { maxRevision } from '../model/revisions.ts'
 import { countOfType, isSmallWriteSet } from '../model/scripts.ts'
 import { hasExtendedSettings } from '../model/settings.ts'
 import { fullShareInThousandths } from '../model/subject-share.ts'
-import { maxStoreNumber } from '../rows/rows.ts'
+import { maxStoreNumber } from '../rows/row-keys.ts'
 import * as parts from './command-shapes.ts'
 import { evaluateShape, writeSetShape } from './script-shapes.ts'
 import {

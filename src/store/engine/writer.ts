@@ -5,14 +5,13 @@ import assert from 'node:assert/strict'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import { StateCorruptError } from '../rows/record.ts'
+import { batchNumberRowsRange, singleVersionMarkerKey } from '../rows/row-keys.ts'
 import {
   type BatchMarker,
-  batchNumberRowsRange,
   decodeBatch,
   decodeBatchMarker,
   encodeBatch,
   encodeBatchMarker,
-  singleVersionMarkerKey,
 } from '../rows/rows.ts'
 import { classifyLevelError, failureOf, type StateFailure } from './failure.ts'
 import type { Rows, StateLevel } from './level.ts'

@@ -20,7 +20,7 @@ import {
   timelineEnd,
   timelineKey,
 } from '../rows/history-keys.ts'
-import { recordKey } from '../rows/rows.ts'
+import { recordKey } from '../rows/row-keys.ts'
 import {
   type FoundChange,
   type HistoryView,

@@ -13,7 +13,7 @@ import { isAuthor, nameOfAuthor } from '../model/identity.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import { successorOf } from '../rows/history-keys.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
+import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/row-keys.ts'
 import { overlappingTombstones } from '../rows/tombstone.ts'
 import {
   type FoundChange,

@@ -17,7 +17,8 @@ import {
   type StoredChange,
 } from '../rows/history-rows.ts'
 import { checkRecord, readRecord, rowName, StateCorruptError } from '../rows/record.ts'
-import { keyOfRecord, type Meta } from '../rows/rows.ts'
+import { keyOfRecord } from '../rows/row-keys.ts'
+import type { Meta } from '../rows/rows.ts'
 import { findHidingTombstone, type Tombstone } from '../rows/tombstone.ts'
 import { isPointer, metadataInPointer } from '../values/value-pointer.ts'
 import {

@@ -6,7 +6,7 @@ import type { KeyValuePair } from '../engine/level.ts'
 import { changeIndexKey, revisionOfChange, successorOf, userKeyOfChangeRow } from '../rows/history-keys.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { recordKey } from '../rows/rows.ts'
+import { recordKey } from '../rows/row-keys.ts'
 import type { HistoryView } from './history-view.ts'
 import type { HistoryKey } from './key-changes.ts'
 

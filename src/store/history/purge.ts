@@ -18,7 +18,8 @@ import {
   sealHistoryRow,
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
-import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
+import { keyOfRecord, recordKey } from '../rows/row-keys.ts'
+import type { SealedRow } from '../rows/rows.ts'
 import type { ObsoleteRow } from './histories.ts'
 import { missingRowError } from './history-view.ts'
 import { followChangeChain } from './key-changes.ts'

@@ -25,7 +25,8 @@ import {
 import { sealSize } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import { avalanche } from '../rows/row-hash.ts'
-import { keySizeOfRecord, putKeyOfRecord, type SealedRow } from '../rows/rows.ts'
+import { keySizeOfRecord, putKeyOfRecord } from '../rows/row-keys.ts'
+import type { SealedRow } from '../rows/rows.ts'
 
 /**
  * One change of a key, as a store's history lists it. `last` is true if no other change, in any store,

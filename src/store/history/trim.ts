@@ -13,7 +13,7 @@ import { changeIndexKeyOfUserKey, historyValueKey, timelineEnd, timelineKey } fr
 import { type ChunkHeader, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { recordKey } from '../rows/rows.ts'
+import { recordKey } from '../rows/row-keys.ts'
 import type { Histories, HistoryEdit, ObsoleteRow } from './histories.ts'
 import {
   decodeChangeAt,

@@ -8,7 +8,7 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import { endOfRevision, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import { readRecord, rowName } from '../rows/record.ts'
-import { recordKey } from '../rows/rows.ts'
+import { recordKey } from '../rows/row-keys.ts'
 import type { WrittenVersion } from '../watch-log/watch-log-reader.ts'
 import type { FoundRecord, HistoryView, HistoryViewRunner } from './history-view.ts'
 import { awaitAllReads, historyKeyOf, maxConcurrentKeyLookups, recordAt } from './key-changes.ts'

@@ -6,7 +6,8 @@ import { TimeSlice } from '../../runtime/yielding.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { DueRecord } from '../model/commands.ts'
 import { rowName } from '../rows/record.ts'
-import { decodeExpiry, expiryRange, recordKey } from '../rows/rows.ts'
+import { expiryRange, recordKey } from '../rows/row-keys.ts'
+import { decodeExpiry } from '../rows/rows.ts'
 
 /** `excluded` lists the records to skip, because their removal is already proposed. */
 export type DueRecordsQuery = { readonly excluded: readonly DueRecord[]; readonly pageSize: number }

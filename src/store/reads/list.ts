@@ -16,7 +16,7 @@ import type { ListQuery } from '../model/reads.ts'
 import { successorOf } from '../rows/history-keys.ts'
 import { checkRecord, RecordView, rowName } from '../rows/record.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, keySizeOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
+import { keyOfRecord, keySizeOfRecord, recordKey, recordRangeWithPrefix } from '../rows/row-keys.ts'
 import { findHidingTombstone, overlappingTombstones, type Tombstone } from '../rows/tombstone.ts'
 import { isPointer, metadataInPointer } from '../values/value-pointer.ts'
 

@@ -3,7 +3,7 @@
 import { decodeOwner, encodeOwner } from '../model/identity.ts'
 import type { LeaseRow } from '../model/leases.ts'
 import { type SealedRow, tableCodec, text, u32, u48 } from './layout.ts'
-import { tables } from './rows.ts'
+import { tables } from './row-keys.ts'
 
 const leaseRows = tableCodec([tables.leases], { id: text('hex') }, 1, {
   ttl: u48,

@@ -4,7 +4,7 @@
 import type { ChangeEvent } from '../model/change.ts'
 import { nameOfAuthor } from '../model/identity.ts'
 import type { RecordMetadata, StoredChange } from './history-rows.ts'
-import { keyOfRecord } from './rows.ts'
+import { keyOfRecord } from './row-keys.ts'
 
 /** The record that a `set` wrote. The value is the last `size` bytes of `row`, which is immutable. */
 type WrittenRecord = Pick<RecordMetadata, 'size' | 'contentType' | 'expires' | 'leased'> & {

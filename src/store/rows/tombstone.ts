@@ -7,7 +7,8 @@ import type { ChangeInfo } from '../model/history.ts'
 import { encode, u48 } from './layout.ts'
 import { rowName, type StoredRecord } from './record.ts'
 import type { RecordRange } from './record-range.ts'
-import { type SealedRow, sealJson, tables, unsealJson } from './rows.ts'
+import { tables } from './row-keys.ts'
+import { type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 /** A range of LevelDB keys in string form (`rowName`), from `from`, inclusive, to `to`, exclusive. */
 export type RowNameRange = { readonly from: string; readonly to: string }

@@ -15,15 +15,8 @@ import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/tokens.ts'
 import { decodeLeasedKey, splitRowName } from '../rows/lease-rows.ts'
 import { decodeRecord, rowName } from '../rows/record.ts'
-import {
-  decodeStore,
-  decodeToken,
-  keyOfRecord,
-  type Meta,
-  recordRangeWithPrefix,
-  type StoreRow,
-  tableRange,
-} from '../rows/rows.ts'
+import { keyOfRecord, recordRangeWithPrefix, tableRange } from '../rows/row-keys.ts'
+import { decodeStore, decodeToken, type Meta, type StoreRow } from '../rows/rows.ts'
 import { findHidingTombstone, overlappingTombstones, type Tombstone } from '../rows/tombstone.ts'
 import { isOpen } from '../tables/stores.ts'
 import { readTombstones } from '../tables/tombstones.ts'

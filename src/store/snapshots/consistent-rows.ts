@@ -2,15 +2,8 @@
 
 import { decodeLease, decodeLeasedKey, encodeLeasedKey, type LeasedKeyRow } from '../rows/lease-rows.ts'
 import { readRecord, rowName } from '../rows/record.ts'
-import {
-  decodeStore,
-  encodeExpiry,
-  encodeStore,
-  keyOfRecord,
-  type SealedRow,
-  type StoreRow,
-  tableOf,
-} from '../rows/rows.ts'
+import { keyOfRecord, tableOf } from '../rows/row-keys.ts'
+import { decodeStore, encodeExpiry, encodeStore, type SealedRow, type StoreRow } from '../rows/rows.ts'
 import { originRows, outcomeRows } from '../tables/node-deduplication.ts'
 
 /** The name given to a store whose records survive but whose definition is lost. */

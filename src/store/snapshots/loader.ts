@@ -10,14 +10,13 @@ import type { Checkpoint, StateLevel } from '../engine/level.ts'
 import { batchNumberRowOf, readLastBatch, singleVersionMarkerRow, writeBatch } from '../engine/writer.ts'
 import { maxRowBytes } from '../model/bounds.ts'
 import { StateCorruptError } from '../rows/record.ts'
+import { cleanCloseKey, snapshotLoadingKey } from '../rows/row-keys.ts'
 import {
-  cleanCloseKey,
   type Digest,
   decodeSnapshotLoading,
   encodeBatchMarker,
   encodeSnapshotLoading,
   type SealedRow,
-  snapshotLoadingKey,
 } from '../rows/rows.ts'
 import {
   type Chunk,

@@ -15,18 +15,15 @@ import { isHistoryValue, keyCoveredByChecksum } from '../rows/history-keys.ts'
 import { checkHistoryValue } from '../rows/history-rows.ts'
 import { RecordView, rowName, StateCorruptError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
+import { isRecord, localTable, metaKey, tableOf } from '../rows/row-keys.ts'
 import {
   decodeMeta,
   decodeStore,
   digestOf,
   encodeMeta,
   encodeSnapshotLoading,
-  isRecord,
-  localTable,
   type Meta,
-  metaKey,
   type SealedRow,
-  tableOf,
 } from '../rows/rows.ts'
 import {
   decodeTombstone,

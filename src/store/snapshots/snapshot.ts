@@ -6,7 +6,8 @@ import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
 import { readPages } from '../engine/pages.ts'
 import type { GuardedRead } from '../engine/state-guard.ts'
-import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
+import { replicatedRange } from '../rows/row-keys.ts'
+import { digestOf, type Meta } from '../rows/rows.ts'
 import {
   type Chunk,
   ChunkRefusedError,

@@ -17,6 +17,7 @@ import { checkHistoryRow, checkHistoryValue, decodeHistoryHeader } from '../rows
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
 import { checkRecord, corruptStateError, isRecordRow, StateCorruptError } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
+import { isRecord, metaKey, type ReplicatedTable, replicatedRange, tableOf } from '../rows/row-keys.ts'
 import {
   type Digest,
   decodeExpiry,
@@ -26,12 +27,7 @@ import {
   decodeStore,
   decodeToken,
   digestOf,
-  isRecord,
   type Meta,
-  metaKey,
-  type ReplicatedTable,
-  replicatedRange,
-  tableOf,
 } from '../rows/rows.ts'
 import { decodeTombstone } from '../rows/tombstone.ts'
 import { decodeAuditRecord } from '../tables/audit.ts'

@@ -11,7 +11,8 @@ import type { Row } from '../engine/overlay.ts'
 import { type AuditRecord, auditPageBytes } from '../model/audit.ts'
 import type { Limits } from '../model/limits.ts'
 import { encode, u48 } from '../rows/layout.ts'
-import { sealJson, tables, unsealJson } from '../rows/rows.ts'
+import { tables } from '../rows/row-keys.ts'
+import { sealJson, unsealJson } from '../rows/rows.ts'
 
 type StoredRecord = AuditRecord & { readonly id: number }
 type RecordWithSize = { readonly record: StoredRecord; readonly bytes: number }

@@ -3,7 +3,8 @@
 // that expire earlier are kept here. The outcomes of commands never depend on this.
 
 import { rowName } from '../rows/record.ts'
-import { type ExpiryRow, keyOfRecord, recordKey, storeNumberOfRecord } from '../rows/rows.ts'
+import { keyOfRecord, recordKey, storeNumberOfRecord } from '../rows/row-keys.ts'
+import type { ExpiryRow } from '../rows/rows.ts'
 
 type Expiry = Pick<ExpiryRow, 'expires' | 'revision'>
 type NamedExpiry = readonly [recordName: string, expiry: Expiry]

@@ -8,7 +8,7 @@ import type { CommandBatch, CommandId } from '../model/commands.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { tableCodec, text, u8, u48 } from '../rows/layout.ts'
 import { corruptStateError } from '../rows/record.ts'
-import { tables } from '../rows/rows.ts'
+import { tables } from '../rows/row-keys.ts'
 
 export const originRows = tableCodec([tables.origins], { peer: text('utf8') }, 1, {
   incarnation: u48,

@@ -7,7 +7,8 @@ import type { Namespace } from '../model/namespaces.ts'
 import { appOf, appStorePrefix } from '../model/namespaces.ts'
 import { pickSettings, withChanges } from '../model/settings.ts'
 import type { AppChanges, AppStatus, StoreDefinition, StoreStatus } from '../model/stores.ts'
-import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/rows.ts'
+import { maxStoreNumber, storeKey } from '../rows/row-keys.ts'
+import { encodeStore, type StoreRow } from '../rows/rows.ts'
 
 /** A store with its current counts. `number` identifies the store in LevelDB. */
 export type OpenStore = { -readonly [Name in keyof StoreRow]: StoreRow[Name] }

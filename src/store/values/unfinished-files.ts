@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import type { Disk } from '../disk/disk.ts'
 import { salvageLevel } from '../leveldb/level-salvage.ts'
-import { valueFilesRange } from '../rows/rows.ts'
+import { valueFilesRange } from '../rows/row-keys.ts'
 import { numberOfFile } from './value-files.ts'
 import { decodeValueFile } from './value-pointer.ts'
 

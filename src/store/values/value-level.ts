@@ -29,7 +29,7 @@ import { SlabAllocator } from '../engine/slabs.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { historyValueKey, isHistoryValue, keyCoveredByChecksum } from '../rows/history-keys.ts'
 import { checkRecord, revisionOf, rowName, StateCorruptError } from '../rows/record.ts'
-import { isRecord, isReplacedRecordKey, valueFilesRange } from '../rows/rows.ts'
+import { isRecord, isReplacedRecordKey, valueFilesRange } from '../rows/row-keys.ts'
 import { bytesInFile, type RowToAppend, type ValueFileRow, ValueFiles } from './value-files.ts'
 import {
   decodePointer,

@@ -14,7 +14,8 @@ import {
   unseal,
 } from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
-import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
+import { valueFilesRange } from '../rows/row-keys.ts'
+import type { SealedRow } from '../rows/rows.ts'
 
 /** The location of a row in a value file: the file's number, the row's offset, and its size in bytes. */
 export type ValueLocation = { readonly file: number; readonly position: number; readonly size: number }

@@ -3,7 +3,7 @@
 
 import type { StateLevel } from '../engine/level.ts'
 import { pagesUnderLock } from '../engine/pages.ts'
-import { tableRange, watchLogTables } from '../rows/rows.ts'
+import { tableRange, watchLogTables } from '../rows/row-keys.ts'
 import type { ValueFileRow } from './value-files.ts'
 import { decodePointer, isPointer, rowPrefixOf } from './value-pointer.ts'
 

@@ -9,7 +9,7 @@ import { nameOfAuthor } from '../model/identity.ts'
 import { sealedRowCodec, storedAs, tableCodec, u48 } from '../rows/layout.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
-import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
+import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/row-keys.ts'
 
 /**
  * A block is a run of consecutive revisions whose events are removed from the watch log together. The size of

@@ -25,7 +25,7 @@ import type { Row } from '../engine/overlay.ts'
 import type { KeySpan } from '../leveldb/compaction-steps.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
-import { keySizeOfRecord, watchLogTables } from '../rows/rows.ts'
+import { keySizeOfRecord, watchLogTables } from '../rows/row-keys.ts'
 import {
   blockRows,
   type EventBlock,

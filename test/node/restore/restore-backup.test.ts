@@ -10,7 +10,7 @@ import { commandVersionOf, encodeCommand } from '../../../src/store/commands/com
 import type { Command, RestoreStep } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
-import { tableRange } from '../../../src/store/rows/rows.ts'
+import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import {
   BackupDigest,
   type BackupHeader,

@@ -2,7 +2,8 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { decodeExpiry, expiryRange } from '../../../src/store/rows/rows.ts'
+import { expiryRange } from '../../../src/store/rows/row-keys.ts'
+import { decodeExpiry } from '../../../src/store/rows/rows.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import { makeLeader, repair, startScheduleCluster, write } from './steps.ts'

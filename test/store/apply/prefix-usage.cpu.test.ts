@@ -12,7 +12,7 @@ import type { Command } from '../../../src/store/model/commands.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
 import type { UserQuota } from '../../../src/store/model/user-quota.ts'
-import { savedUsageRange } from '../../../src/store/rows/rows.ts'
+import { savedUsageRange } from '../../../src/store/rows/row-keys.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import {
   bootstrapRecord,

@@ -11,7 +11,7 @@ import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'
-import { recordKey } from '../../../src/store/rows/rows.ts'
+import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 import {

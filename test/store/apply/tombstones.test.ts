@@ -11,7 +11,7 @@ import type { Command } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { ListingDigest } from '../../../src/store/model/scripts.ts'
-import { tableOf } from '../../../src/store/rows/rows.ts'
+import { tableOf } from '../../../src/store/rows/row-keys.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import {
   bootstrapRecord,

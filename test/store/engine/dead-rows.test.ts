@@ -6,7 +6,7 @@ import { openLevel } from '../../../src/store/apply/open.ts'
 import { DeadRowTracker } from '../../../src/store/engine/dead-rows.ts'
 import type { LevelTables } from '../../../src/store/engine/level.ts'
 import type { KeySpan } from '../../../src/store/leveldb/compaction-steps.ts'
-import { tableRange } from '../../../src/store/rows/rows.ts'
+import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bootstrapRecord, del, set, TestStates } from '../../support/state-fixtures.ts'
 

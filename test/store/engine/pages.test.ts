@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { pagesUnderLock } from '../../../src/store/engine/pages.ts'
-import { recordRangeWithPrefix } from '../../../src/store/rows/rows.ts'
+import { recordRangeWithPrefix } from '../../../src/store/rows/row-keys.ts'
 import { bytes, iterators, memory, set, TestStates } from '../../support/state-fixtures.ts'
 
 it.each([

@@ -7,7 +7,7 @@ import { openLevel } from '../../../src/store/apply/open.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import type { ChangesQuery, HistoryPosition } from '../../../src/store/model/history.ts'
-import { tableOf } from '../../../src/store/rows/rows.ts'
+import { tableOf } from '../../../src/store/rows/row-keys.ts'
 import { eventLines, WatchFixture } from '../../node/watch/watch-fixture.ts'
 import {
   backends,

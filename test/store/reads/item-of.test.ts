@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { itemOf } from '../../../src/store/reads/list.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
-import { recordKey } from '../../../src/store/rows/rows.ts'
+import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import { bytes } from '../../support/state-fixtures.ts'
 
 it("returns a key to the caller without the internal prefix of the caller's namespace", () => {

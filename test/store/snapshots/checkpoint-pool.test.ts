@@ -6,7 +6,7 @@ import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import { metaKey } from '../../../src/store/rows/rows.ts'
+import { metaKey } from '../../../src/store/rows/row-keys.ts'
 import { CheckpointPool } from '../../../src/store/snapshots/checkpoint-pool.ts'
 import { set, TestStates } from '../../support/state-fixtures.ts'
 

@@ -9,7 +9,7 @@ import { StateDiskError } from '../../../src/store/engine/failure.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { maxRowBytes } from '../../../src/store/model/bounds.ts'
 import { StateCorruptError } from '../../../src/store/rows/record.ts'
-import { recordKey } from '../../../src/store/rows/rows.ts'
+import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import {
   type Chunk,
   ChunkRefusedError,

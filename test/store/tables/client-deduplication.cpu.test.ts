@@ -6,7 +6,7 @@ import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
-import { tableRange } from '../../../src/store/rows/rows.ts'
+import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import {
   backends,
   batch,

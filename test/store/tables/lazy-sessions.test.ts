@@ -5,7 +5,7 @@ import type { Command } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import { lazySessionId, sessionIdRandomBytes } from '../../../src/store/model/session-id.ts'
-import { tableRange } from '../../../src/store/rows/rows.ts'
+import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import {
   bootstrapRecord,
   type Machine,

@@ -4,7 +4,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
 import { encodeRecord, StateCorruptError, seal, sealSize } from '../../../src/store/rows/record.ts'
-import { recordKey } from '../../../src/store/rows/rows.ts'
+import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import { valueFileKey } from '../../../src/store/values/value-pointer.ts'
 import {

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { StateCorruptError } from '../../../src/store/rows/record.ts'
-import { watchLogTables } from '../../../src/store/rows/rows.ts'
+import { watchLogTables } from '../../../src/store/rows/row-keys.ts'
 import { maxInlineValueBytes } from '../../../src/store/watch-log/watch-log.ts'
 import { WatchLogGoneError, type WatchLogPage } from '../../../src/store/watch-log/watch-log-reader.ts'
 import { rangeOf } from '../../../src/store/watch-log/watch-log-rows.ts'

@@ -5,7 +5,7 @@ import { globSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Level } from 'level'
-import { batchNumberRowsRange, tables, watchLogTables } from '../../../src/store/rows/rows.ts'
+import { batchNumberRowsRange, tables, watchLogTables } from '../../../src/store/rows/row-keys.ts'
 import type { Values } from './measures.ts'
 import { MiB } from './resources.ts'
 

@@ -16,15 +16,13 @@ import { maxRevision } from '../../model/revisions.ts'
 import { pickSettings } from '../../model/settings.ts'
 import type { StoreDefinition } from '../../model/stores.ts'
 import type { Token } from '../../model/tokens.ts'
+import { restoreHeaderKey, restoreKey, restoreTokensKey } from '../../rows/row-keys.ts'
 import {
   decodeRestore,
   decodeRestorePart,
   encodeRestore,
   encodeRestorePart,
   type RestoreRow,
-  restoreHeaderKey,
-  restoreKey,
-  restoreTokensKey,
 } from '../../rows/rows.ts'
 import {
   BackupDigest,

@@ -18,7 +18,7 @@ import {
 } from '../../model/scripts.ts'
 import type { Principal } from '../../model/tokens.ts'
 import { encodeRecord, RecordView, type StoredRecord } from '../../rows/record.ts'
-import { keyOfRecord } from '../../rows/rows.ts'
+import { keyOfRecord } from '../../rows/row-keys.ts'
 import type { OpenStore } from '../../tables/stores.ts'
 import type { Mutation, RevisionChanges } from '../changes.ts'
 import { type DecisionGenerator, type HandlerContext, refused } from '../commit.ts'

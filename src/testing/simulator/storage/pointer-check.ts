@@ -4,7 +4,7 @@
 
 import { basename } from 'node:path'
 import type { Row } from '../../../store/engine/overlay.ts'
-import { valueFilesRange } from '../../../store/rows/rows.ts'
+import { valueFilesRange } from '../../../store/rows/row-keys.ts'
 import { decodePointer, decodeValueFile, isPointer } from '../../../store/values/value-pointer.ts'
 
 /**

@@ -1,7 +1,7 @@
 // Compares the rows of several nodes' LevelDB databases, except for the rows that are local to each node.
 
 import type { StateLevel } from '../../../../src/store/engine/level.ts'
-import { localTable } from '../../../../src/store/rows/rows.ts'
+import { localTable } from '../../../../src/store/rows/row-keys.ts'
 
 type Named = { readonly id: string; readonly level: StateLevel }
 

@@ -1,7 +1,7 @@
 // Silent disk corruption in the simulator: flipped bits, misdirected writes, and lost rows and batches.
 
 import type { Entry } from '../../../../src/raft/types.ts'
-import { localTable, tableOf } from '../../../../src/store/rows/rows.ts'
+import { localTable, tableOf } from '../../../../src/store/rows/row-keys.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { isValueFile } from '../../../../src/testing/simulator/storage/value-files.ts'
