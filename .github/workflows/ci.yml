@@ -69,5 +69,5 @@ jobs:
           node-version: 24
       - run: npm ci
       - run: npm test
-      - run: npx vitest run test/system/integration/dev.cluster.test.ts test/delivery/docs/first-steps.cluster.test.ts
+      - run: npx vitest run test/system/integration/dev.full.cluster.test.ts test/delivery/docs/first-steps.cluster.test.ts
       - run: npm run chaos -- --seconds 20

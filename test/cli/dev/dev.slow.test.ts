@@ -1,4 +1,4 @@
-// Tests `trivet dev` when something is wrong on this machine. test/system/integration/dev.cluster.test.ts
+// Tests `trivet dev` when something is wrong on this machine. test/system/integration/dev.full.cluster.test.ts
 // tests its normal operation.
 
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
