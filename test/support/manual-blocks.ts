@@ -48,7 +48,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   'test/delivery/docs/gitops.full.cluster.test.ts': [
     { page: 'docs/gitops.md', headings: ['From a commit to a running program'] },
   ],
-  'test/delivery/docs/sdk.slow.test.ts': [
+  'test/delivery/docs/sdk.full.slow.test.ts': [
     { page: 'docs/concepts.md', language: 'ts' },
     { page: 'docs/sdk.md', language: 'ts' },
     { page: 'docs/reference/typed-stores.md', language: 'ts' },

@@ -1,21 +1,12 @@
-// The exhaustive search of each scenario.
+// A short exhaustive search of each scenario. The release check goes further, and plants bugs.
 
-import { describe, expect, it } from 'vitest'
-import { searchScenario } from './bounded-search.ts'
+import { expect, it } from 'vitest'
 import { loadCore } from './core.ts'
 import { scenarios } from './scenarios.ts'
+import { search } from './search.ts'
 
-describe('the exhaustive search of the Raft core', () => {
-  const core = loadCore()
+const core = loadCore()
 
-  it.each(Object.keys(scenarios))(
-    'the exhaustive search finds no violated Raft invariant in a scenario: %s',
-    (name) => {
-      expect(searchScenario(core, name).steps).toBeGreaterThanOrEqual(2)
-    },
-  )
-
-  it('the exhaustive search finds a safety violation if a log that is restored from a copy keeps its old id', () => {
-    expect(() => searchScenario(core, 'marked-copies', { keepsIds: true })).toThrow('state-machine safety')
-  })
+it.each(Object.entries(scenarios))('a short search finds no violated Raft invariant: %s', (_, scenario) => {
+  expect(search(core, scenario, { states: 8000 }).steps).toBeGreaterThanOrEqual(2)
 })
