@@ -100,10 +100,11 @@ async function littleBandwidth(
   // The simulator's small window of entries takes most of a second at this rate.
   const bytesPerSecond = 14_000
   const bytes = 700
-  for (const { peer } of others) network.throttle(leader.peer, peer, bytesPerSecond)
   const change = { type: 'set', key: 'large 0', value: 'v'.repeat(bytes) } as const
   const end = world.now + handoverMs
   while ((cluster.leader ?? leader) === leader && world.now < end) {
+    // Again for each write, because the timer of an earlier fault can still heal the network.
+    for (const { peer } of others) network.throttle(leader.peer, peer, bytesPerSecond)
     cluster.change(random.pick(others).id, change, 2000).catch(() => 'a slow leader lets writes time out')
     await world.sleep((1000 * bytes) / bytesPerSecond)
   }
