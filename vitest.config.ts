@@ -17,7 +17,7 @@ const native = { experimental: { viteModuleRunner: false, nodeLoader: false } }
 /** For real processes, one file at a time. */
 const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: false }
 
-/** The suffix of a file decides its stage, as in `backup.full.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
+/** The suffix of a file decides its stage, as in `quorum.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
 const stages = {
   // These tests get only the time that others leave, so their timeout is only a guard against hangs.
   cpu: { ...shared, ...native, maxConcurrency: 2, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
