@@ -133,7 +133,11 @@ export async function besideWriter(action: () => Promise<unknown>): Promise<void
     await action()
     isDone = true
   }
-  await Promise.all([write(), act()])
+  await Promise.all([write(), act()]).catch(async (error: unknown) => {
+    // The logs disappear with the box.
+    await attempt('date; for n in 1 2 3; do machine on $n journalctl -u trivet -n 40 || true; done')
+    throw error
+  })
   for (let index = 0; index < writes; index++)
     assert((await store.getText(`${prefix}${index}`)) === textOf(index), `write ${index} is lost`)
   process.stdout.write(
