@@ -476,7 +476,7 @@ function untilDeadline({ deadline, signal }: WaitOptions, code: ErrorCode): Prom
   const { promise, reject } = Promise.withResolvers<never>()
   const timer = setTimeout(
     () => reject(new TrivetError(code, 'It did not happen before the deadline')),
-    deadline - performance.now(),
+    Math.max(0, deadline - performance.now()),
   )
   signal?.addEventListener('abort', () => reject(signal.reason), { once: true })
   return promise.finally(() => clearTimeout(timer))
