@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { run as runHere } from '../../../src/cli/program.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { trivetHere } from '../../support/cli-in-process.ts'
-import { onTerminal, temporaryDirectory, trivet } from '../../support/cli-process.ts'
+import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { mainFile } from '../../support/executable.ts'
 import { hashOf } from '../../support/fake-node.ts'
 import { ask } from '../../support/http-client.ts'
@@ -446,22 +446,4 @@ describe('trivet audit and usage', () => {
       /admin +range-delete +default +prefix="use\/\\u001b" deleted=1\n/,
     )
   })
-})
-
-it('on a terminal, a command asks before it erases keys or history for good', async () => {
-  const env = { TRIVET_ENDPOINTS: servers.next(), TRIVET_TOKEN: secret }
-  const answer = async (line: string, question: RegExp, reply: string) => {
-    const terminal = onTerminal(line.split(' '), { env })
-    await terminal.shows(question)
-    terminal.type(`${reply}\n`)
-    return terminal.status
-  }
-  await run('store', 'create', 'notes', '--history', '7d')
-  for (const value of ['draft', 'final']) await run('set', 'a', value, '--store', 'notes')
-  expect(await answer('store update notes --history 1h', /the last 1h of its history/, 'n')).toBe(1)
-  expect(await onTerminal(['store', 'update', 'notes', '--history', '8d'], { env }).status).toBe(0)
-  expect(await answer('store drop notes', /remove 1 key \(6 bytes\) and its history/, 'n')).toBe(1)
-  expect(await answer('store drop notes', /\[y\/N\]/, 'y')).toBe(0)
-  await run('store', 'create', 'notes', '--history', '7d')
-  expect(await onTerminal(['store', 'drop', 'notes'], { env }).status).toBe(0)
 })

@@ -3,52 +3,40 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { dirname, join, resolve } from 'node:path'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, type TestContext } from 'vitest'
 import { parse } from 'yaml'
 import { loadConfig } from '../../../src/node/config/config.ts'
 import { connect } from '../../../src/sdk/index.ts'
-import { commandVersion } from '../../../src/store/model/features.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
-import { mainFile } from '../../support/executable.ts'
 import { examplesFor, isUnder, placeOf, textOf } from '../../support/manual-blocks.ts'
 import { freePorts } from '../../support/ports.ts'
+import { fakeMachines } from './fake-machines.ts'
 
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../../..')
-const stoodFor = ['ssh', 'sudo', 'npm', 'systemctl', 'journalctl', 'useradd', 'chown', 'sync', 'trivet']
 
 const examples = examplesFor(import.meta.filename)
 
 /** The blocks that no test of this file has taken yet. */
 const remaining = new Set(examples)
 
+let machines: Awaited<ReturnType<typeof fakeMachines>>
 let folder: string
 let work: string
 let http: number
 
 beforeAll(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'trivet-deploying-'))
-  work = join(folder, 'work')
-  http = await freePorts(2)
-  for (const name of ['bin', 'work', 'trivet']) await mkdir(join(folder, name), { recursive: true })
-  await symlink(join(root, 'deploy'), join(folder, 'trivet/deploy'))
-  for (const name of stoodFor)
-    await symlink(join(import.meta.dirname, 'machines.sh'), join(folder, 'bin', name))
+  machines = await fakeMachines()
+  folder = machines.folder
+  work = machines.work
+  http = machines.http
 })
 
-afterAll(async () => {
-  for (const host of await readdir(folder)) {
-    const pid = join(folder, host, 'pid')
-    if (existsSync(pid)) process.kill(Number(await readFile(pid, 'utf8')), 'SIGKILL')
-  }
-  await rm(folder, { recursive: true, force: true, maxRetries: 5 })
-})
+afterAll(() => machines[Symbol.asyncDispose]())
 
 /** Takes the blocks under a heading, which the caller must run. */
 function take(page: string, heading: string): readonly string[] {
@@ -68,19 +56,8 @@ function onLoopback(text: string): string {
 }
 
 /** Runs commands as if pasted into a new shell, and returns their output. */
-async function shell(script: string): Promise<string> {
-  const env = {
-    PATH: `${join(folder, 'bin')}:${dirname(process.execPath)}:${process.env['PATH']}`,
-    HOME: folder,
-    MACHINES: folder,
-    PROGRAM: mainFile,
-    COMMAND_VERSION: String(commandVersion),
-    HTTP_PORT: String(http),
-    P2P_PORT: String(http + 1),
-  }
-  const options = { cwd: work, env, timeout: 200_000 }
-  const { stdout } = await run('bash', ['-euo', 'pipefail', '-c', onLoopback(script)], options)
-  return stdout
+function shell(script: string): Promise<string> {
+  return machines.shell(onLoopback(script))
 }
 
 /** Runs commands as on a later day, for which the guide says to repeat the `export` lines of step 5 first. */
