@@ -5,6 +5,7 @@ import type { Directory } from './directory.ts'
 import { gatherFacts, type Machine } from './facts.ts'
 import {
   callNode,
+  isSettled,
   type NodeHealth,
   probe,
   type Request,
@@ -61,14 +62,7 @@ export class Fleet implements Disposable {
   async settledSurvey(): Promise<Survey> {
     for (const deadline = performance.now() + settleMs; ; await sleep(pollMs)) {
       const survey = await this.#survey(this.#machines)
-      const cluster = servingCluster(survey)
-      const isSettled = ([id, { invocation, state }]: [string, NodeHealth]) => {
-        const member = cluster?.members.find((one) => one.id === id)
-        return invocation === undefined
-          ? member?.healthy !== true
-          : state === 'ready' && member?.healthy !== false
-      }
-      if ([...survey].every(isSettled) || performance.now() > deadline) return survey
+      if (isSettled(survey) || performance.now() > deadline) return survey
     }
   }
 

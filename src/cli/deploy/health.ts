@@ -116,6 +116,20 @@ export function servingCluster(survey: Survey): ClusterDescription | undefined {
   return viewOf(survey.get(latest?.leader ?? '')) ?? latest
 }
 
+/**
+ * Whether the running nodes are ready and healthy, and the cluster misses the stopped ones. A member keeps its
+ * role for some seconds after it has stopped, and the plan would conclude that it runs on another machine.
+ */
+export function isSettled(survey: Survey): boolean {
+  const cluster = servingCluster(survey)
+  return [...survey].every(([id, { invocation, state }]) => {
+    const member = cluster?.members.find((one) => one.id === id)
+    return invocation === undefined
+      ? member === undefined || (member.role === 'unknown' && !member.healthy)
+      : state === 'ready' && member?.healthy !== false
+  })
+}
+
 /** With one or two voters, a quorum needs them all. */
 export function needsEveryVoter({ members }: ClusterDescription): boolean {
   return members.filter(({ voter }) => voter).length <= 2

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { changesOf } from '../../../src/cli/deploy/changes.ts'
 import { finalCheck } from '../../../src/cli/deploy/final-check.ts'
-import { restartObstacle, servingCluster } from '../../../src/cli/deploy/health.ts'
+import { isSettled, restartObstacle, servingCluster } from '../../../src/cli/deploy/health.ts'
 import { plan } from '../../../src/cli/deploy/plan.ts'
 import { paths, stamped } from '../../../src/cli/deploy/sent-files.ts'
 import { stepText } from '../../../src/cli/deploy/step-text.ts'
@@ -390,4 +390,17 @@ it.each<[string, Differences, string | undefined]>([
 ])('the final check finds %s', (_name, differences, first) => {
   const situation = situationWith(differences)
   expect(finalCheck({ before: situation, after: situation }).left[0]).toBe(first)
+})
+
+it.each<[string, boolean, Differences]>([
+  ['a healthy cluster', true, {}],
+  ['a first run', true, firstRun],
+  ['a node that is no member yet', true, fourthNode],
+  ['a member that stopped long ago', true, { ...newMachine, members: { n2: absent } }],
+  ['a member that has just stopped', false, { ...newMachine, members: { n2: { healthy: false } } }],
+  ['a deposed leader that runs elsewhere', false, { ...newMachine, members: { n2: { role: 'unknown' } } }],
+  ['a starting node', false, { health: { n2: { state: 'not-ready' } } }],
+  ['a ready node that the leader misses', false, { members: { n2: absent } }],
+])('the plan for %s is made without waiting: %s', (_, expected, differences) => {
+  expect(isSettled(situationWith(differences).survey)).toBe(expected)
 })
