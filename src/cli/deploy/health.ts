@@ -117,7 +117,7 @@ export function servingCluster(survey: Survey): ClusterDescription | undefined {
 }
 
 /**
- * Whether the running nodes are ready and healthy, and the cluster misses the stopped ones. A member keeps its
+ * Whether the running nodes are ready and healthy, and the stopped ones count as absent. A member keeps its
  * role for some seconds after it has stopped, and the plan would conclude that it runs on another machine.
  */
 export function isSettled(survey: Survey): boolean {

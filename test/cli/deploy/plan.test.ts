@@ -400,7 +400,7 @@ it.each<[string, boolean, Differences]>([
   ['a member that has just stopped', false, { ...newMachine, members: { n2: { healthy: false } } }],
   ['a deposed leader that runs elsewhere', false, { ...newMachine, members: { n2: { role: 'unknown' } } }],
   ['a starting node', false, { health: { n2: { state: 'not-ready' } } }],
-  ['a ready node that the leader misses', false, { members: { n2: absent } }],
+  ['a ready node that the leader cannot reach', false, { members: { n2: absent } }],
 ])('the plan for %s is made without waiting: %s', (_, expected, differences) => {
   expect(isSettled(situationWith(differences).survey)).toBe(expected)
 })
