@@ -7,6 +7,7 @@ import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { bundleExecutable } from '../../scripts/build-executable.ts'
+import { commitOf } from './versions.ts'
 
 type Package = { readonly version?: string; readonly dev?: boolean; readonly optional?: boolean }
 type LockFile = { readonly packages: Readonly<Record<string, Package>> }
@@ -20,11 +21,11 @@ export type Release = AsyncDisposable & { readonly main: string }
  * Extracts a release from this repository's Git history. Rejects if the history lacks the commit. The release
  * may share the packages of `others`, which must then stay checked out for as long as it is used.
  */
-export async function checkOutRelease(commit: string, others: readonly Release[] = []): Promise<Release> {
+export async function checkOutRelease(version: string, others: readonly Release[] = []): Promise<Release> {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-release-'))
   const remove = () => rm(directory, { recursive: true, force: true })
   try {
-    await extract(commit, ['src', 'package.json', 'package-lock.json'], directory)
+    await extract(version, ['src', 'package.json', 'package-lock.json'], directory)
     await installPackages(directory, [root, ...others.map(directoryOf)])
   } catch (error) {
     await remove()
@@ -34,10 +35,10 @@ export async function checkOutRelease(commit: string, others: readonly Release[]
 }
 
 /** Loads the SDK of a release, with this checkout's packages, so that it needs no registry. */
-export async function importReleasedSdk(commit: string): Promise<typeof import('../../src/sdk/index.ts')> {
+export async function importReleasedSdk(version: string): Promise<typeof import('../../src/sdk/index.ts')> {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-release-'))
   try {
-    await extract(commit, ['src', 'package.json'], directory)
+    await extract(version, ['src', 'package.json'], directory)
     await symlink(join(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
     return await import(pathToFileURL(join(directory, 'src/sdk/index.ts')).href)
   } finally {
@@ -45,10 +46,11 @@ export async function importReleasedSdk(commit: string): Promise<typeof import('
   }
 }
 
-async function extract(commit: string, files: readonly string[], directory: string): Promise<void> {
+async function extract(version: string, files: readonly string[], directory: string): Promise<void> {
+  const commit = commitOf(version)
   await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root }).catch((cause: unknown) => {
     throw new Error(
-      `This clone does not have the released version ${commit}, which its upgrade is tested from: fetch the whole history with "git fetch --unshallow".`,
+      `This clone does not have the released version ${version}, which its upgrade is tested from: fetch the whole history with "git fetch --unshallow".`,
       { cause },
     )
   })

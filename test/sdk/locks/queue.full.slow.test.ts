@@ -113,7 +113,7 @@ it('when 30 callers try to take a lock at once without waiting, exactly one gets
 
 it('a client of an earlier release and a current client never hold the same lock at once', async () => {
   const { api, first } = await fakeCluster(1)
-  await using release = await checkOutRelease('ea19eac')
+  await using release = await checkOutRelease('0.1.0')
   const released: { readonly connect: typeof connect } = await import(
     join(release.main, '../../sdk/index.ts')
   )

@@ -7,9 +7,10 @@ import { inVirtualTime } from '../../support/virtual-time.ts'
 import { findBreak, findLoss, generateProgram, generateService, runProgram } from './programs.ts'
 
 const releases = {
-  '0.5.0': await importReleasedSdk('9b263ad3'),
-  '0.6.0': await importReleasedSdk('f1b04c23'),
-  '0.7.0': await importReleasedSdk('9f47d6ee'),
+  '0.5.0': await importReleasedSdk('0.5.0'),
+  '0.6.0': await importReleasedSdk('0.6.0'),
+  '0.7.0': await importReleasedSdk('0.7.0'),
+  '0.7.1': await importReleasedSdk('0.7.1'),
 }
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
 const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 250)

@@ -1,0 +1,26 @@
+// The released versions and their commits. All other tests, and the manual, name a release by its version.
+
+/** Two releases called themselves 0.1.0, so the earlier one has a suffix here. */
+const commits: Readonly<Record<string, string>> = {
+  '0.1.0-first': '7472c3cfdb7f26369bae327c504258f2aee3521b',
+  '0.1.0': 'ea19eacd0a3e39d8e06bfa16c112c6323088160b',
+  '0.2.0': 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df',
+  '0.3.0': '4f6db1e7263c32c3885d6bc224f111497abcaef3',
+  '0.4.0': 'c5e7614211fe64df4c6e33d1c641917bcc5b5803',
+  '0.5.0': '9b263ad3de47d38e3be279bcf047b73fb247ba36',
+  '0.6.0': 'f1b04c2387e3cf7674a5068aab6f6cb0cfae7698',
+  '0.7.0': '9f47d6ee85827f27482552311886abb13c6ffc1c',
+  '0.7.1': '1b79cd846a6cbb33662fe66dc6a517d80a77f2cc',
+}
+
+/** The release whose surface and formats the tests pin. */
+export const lastRelease = '0.7.1'
+
+/** Throws if the version was not released. */
+export function commitOf(version: string): string {
+  const commit = commits[version]
+  if (commit === undefined) {
+    throw new Error(`${version} is not a released version: use one of ${Object.keys(commits).join(', ')}.`)
+  }
+  return commit
+}
