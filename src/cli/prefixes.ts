@@ -3,6 +3,8 @@
 
 import { type Command, Option } from 'commander'
 import { collectRepeatedFlag } from './flags.ts'
+import { confirm } from './history/report.ts'
+import { warn } from './ignored-flags.ts'
 
 export function prefixOption(description: string): Option {
   return new Option('--prefix <prefix>', `${description}; may be repeated`).argParser(collectRepeatedFlag)
@@ -51,4 +53,17 @@ export function commonPrefix(prefixes: readonly string[]): string {
     sharedPrefix += character
   }
   return sharedPrefix
+}
+
+/**
+ * Warns if a `--prefix` is empty, as it is when a shell variable is unset. Only a person at a terminal is asked,
+ * because a script may mean the whole store. `effect` completes "this …".
+ */
+export async function confirmEmptyPrefix(
+  prefixes: readonly string[] | undefined,
+  { effect, mayAsk }: { readonly effect: string; readonly mayAsk: boolean },
+): Promise<void> {
+  if (!prefixes?.includes('')) return
+  warn(`The empty prefix is the whole store: this ${effect}.`)
+  if (mayAsk && process.stdin.isTTY && process.stderr.isTTY) await confirm('Continue?')
 }

@@ -14,7 +14,7 @@ import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
 import { isPipeOrDevice, isStdout } from '../output.ts'
-import { distinctPrefixes, prefixOption } from '../prefixes.ts'
+import { confirmEmptyPrefix, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
 import { spinUrlsText, storesOfComponent } from './spin-manifest.ts'
 
@@ -37,6 +37,7 @@ type CreateOptions = SecretOptions & {
   readonly bot?: string
   readonly ttl?: string
   readonly secretStdin?: true
+  readonly yes?: true
 }
 
 type RotateOptions = SecretOptions & {
@@ -129,6 +130,7 @@ function withGrantFlags(command: Command): Command {
     .option('--component <name>', 'the component of --manifest')
     .addOption(prefixOption('only keys with this prefix, in every store'))
     .option('--mint', 'allow creating and revoking tokens within its own grants')
+    .option('--yes', 'do not ask if a --prefix is empty')
 }
 
 function addUpdateCommand(tokenCommand: Command): void {
@@ -173,8 +175,18 @@ async function storesToGrant({
   manifest,
   component,
   store,
+  prefix,
+  secretStdin,
+  yes,
 }: CreateOptions): Promise<readonly string[] | undefined> {
-  return manifest !== undefined && component !== undefined ? storesOfComponent(manifest, component) : store
+  const stores =
+    manifest !== undefined && component !== undefined ? await storesOfComponent(manifest, component) : store
+  // A question would take the secret on standard input for its answer.
+  await confirmEmptyPrefix(prefix, {
+    effect: `grants every key of ${stores?.join(', ')}`,
+    mayAsk: !yes && !secretStdin,
+  })
+  return stores
 }
 
 function addCreateCommand(tokenCommand: Command): void {
