@@ -251,9 +251,13 @@ export class AdmissionControl {
     const halfTime = (clock.monotonic() + options.deadline) / 2
     const results: SettledResult<CommandResult>[] = []
     const refusals = new Map<number, TrivetError | undefined>()
+    // Results arrive in the order of the commands, so the next slice begins at the first command without one.
+    const nextPosition = () => results.length
+    let isFirstSlice = true
+    // After each slice, errors replace the commands that were refused, and the later ones that overlap them.
     let commands = allCommands
     const proposeUpTo = async (end = commands.length): Promise<CommandResults> => {
-      const slice = commands.slice(results.length, end)
+      const slice = commands.slice(nextPosition(), end)
       const keyCount = Math.ceil(
         ((options.keyCount ?? 0) * slice.filter((bytes) => bytes instanceof Uint8Array).length) /
           commands.length,
@@ -266,14 +270,14 @@ export class AdmissionControl {
       return sliceResults
     }
     while (this.#closeError === undefined) {
-      const start = results.length
+      const start = nextPosition()
       const parts = expensiveParts.filter(
         ({ position }) => position >= start && commands[position] instanceof Uint8Array,
       )
       const [firstPart, ...laterParts] = parts
       onEnqueue()
       if (firstPart === undefined) await proposeUpTo()
-      else if (commands !== allCommands && clock.monotonic() > halfTime) {
+      else if (!isFirstSlice && clock.monotonic() > halfTime) {
         const error = overloadedError()
         for (const { position } of parts) refusals.set(position, error)
       } else {
@@ -283,10 +287,11 @@ export class AdmissionControl {
           (count) => proposeUpTo(parts[count]?.position),
           options,
         )
-        if (results.length === start)
+        if (nextPosition() === start)
           for (const [at, { position }] of parts.entries()) refusals.set(position, failureOf(admission[at]))
       }
-      if (results.length === commands.length) return results
+      if (nextPosition() === commands.length) return results
+      isFirstSlice = false
       const refused = new RefusedCommands(options)
       commands = allCommands.map((bytes, at) =>
         bytes instanceof Uint8Array
@@ -294,7 +299,7 @@ export class AdmissionControl {
           : bytes,
       )
     }
-    return [...results, ...failAll(commands.slice(results.length), this.#closeError)]
+    return [...results, ...failAll(commands.slice(nextPosition()), this.#closeError)]
   }
 
   /**

@@ -120,7 +120,7 @@ export type AttemptRefusal = {
   readonly after?: number | undefined
 }
 
-/** One message asks the leader about no further call once it names this many commands. */
+/** Limits the size of an inquiry. A call is never split, so the inquiry's last call may exceed the limit. */
 const maxCommandsPerInquiry = 10_000
 
 const noBytes = new Uint8Array(0)
