@@ -53,6 +53,7 @@ export class MessageRouter {
    * which always change. Undefined forces the next status to be sent.
    */
   #lastSentStatus: string | undefined
+  #lastSentTimedDigest: StatusMessage['writtenDigest']
   #hasAnnouncedWatchers = false
 
   constructor(deps: MessageRouterDependencies) {
@@ -132,6 +133,8 @@ export class MessageRouter {
     const rebuilding = storage.rebuildingMarker && (storage.rebuildingMarker.incarnation ?? identifiedByLogId)
     const machine = storage.logAndState?.machine
     const digest = machine?.periodicDigest
+    const newTimedDigest =
+      machine?.timedDigest === this.#lastSentTimedDigest ? undefined : machine?.timedDigest
     const time = clusterView.clusterTime
     const leader = this.#deps.leader()
     const { redis } = this.#deps.settings
@@ -188,7 +191,7 @@ export class MessageRouter {
       ...(rebuilding === undefined ? {} : { rebuilding }),
       ...(outdatedLeader === undefined ? {} : { aheadOfTerm: outdatedLeader.term }),
       ...(digest === undefined ? {} : { digest }),
-      ...(machine === undefined ? {} : { writtenDigest: machine.digest }),
+      ...(machine === undefined ? {} : { writtenDigest: newTimedDigest ?? machine.digest }),
       ...(storage.unconfirmedCopyMarker.isSet && { isCopy: true }),
       ...(time === undefined ? {} : { time }),
       ...(redis === undefined ? {} : { redis }),
@@ -259,7 +262,8 @@ export class MessageRouter {
 
   #broadcastStatus(status: StatusMessage): void {
     this.#hasAnnouncedWatchers = status.hasWatchers === true
-    const { transport, members } = this.#deps
+    const { transport, members, storage } = this.#deps
+    this.#lastSentTimedDigest = storage.logAndState?.machine.timedDigest
     for (const peer of members.statusRecipients) if (peer !== transport.self) transport.send(peer, status)
   }
 

@@ -309,6 +309,14 @@ export class StateMachine {
     return this.#appliedState.periodicDigest
   }
 
+  /**
+   * The digest after the first entry of the latest second of log time. It is not stored, so it is undefined
+   * until an entry with a time is applied.
+   */
+  get timedDigest(): Digest | undefined {
+    return this.#appliedState.timedDigest
+  }
+
   get clusterId(): string {
     return this.#appliedState.clusterId
   }

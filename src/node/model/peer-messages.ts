@@ -206,8 +206,9 @@ export const statusShape = closedObject({
    */
   digest: Type.Optional(digestAtIndex),
   /**
-   * The digest (checksum) of the sender's state after its last write to disk. In an idle cluster all members
-   * have it for the same log index, so they can compare it.
+   * A recent digest (checksum) of the sender's state. Each timed digest is sent once, because busy members
+   * take it at the same log index. Otherwise this is the digest of the last write to disk, which idle members
+   * make at the same index. Nodes up to 0.7.1 send only the latter. At one index, both are equal.
    */
   writtenDigest: Type.Optional(digestAtIndex),
   /**

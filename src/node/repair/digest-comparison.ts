@@ -21,8 +21,8 @@ export type ComparisonResult =
 
 type DigestVote = { readonly peer: MemberId; readonly digest: string }
 
-/** The number of digests that are kept for each member. */
-const digestsPerMember = 8
+/** A busy member reports two digests a second, so members that are half a minute apart can still compare. */
+const digestsPerMember = 64
 
 export class DigestComparison {
   readonly #self: MemberId
@@ -55,7 +55,10 @@ export class DigestComparison {
   }
 
   /**
-   * Compares the digests at the highest log index that this node and another voter have both reported.
+   * Compares the digests at the highest log index that this node and another voter have both reported. Under
+   * steady writes, a slower voter may always be missing there. So an earlier index can settle a dispute against
+   * this node, or confirm an agreement.
+   *
    * `membersWithCopiedState` are the members whose data came as a snapshot. They count towards no majority,
    * because they would only repeat the sender's error.
    */
@@ -63,32 +66,48 @@ export class DigestComparison {
     voters: readonly MemberId[],
     membersWithCopiedState: ReadonlySet<MemberId> = new Set(),
   ): ComparisonResult {
-    for (const { index, digest } of (this.#digestsByMember.get(this.#self) ?? []).toReversed()) {
-      const votes = voters.flatMap((peer): DigestVote[] => {
-        const reportedDigest = this.#digestsByMember.get(peer)?.find((each) => each.index === index)
-        return reportedDigest === undefined ? [] : [{ peer, digest: reportedDigest.digest }]
-      })
-      const otherVotes = votes.filter(({ peer }) => peer !== this.#self)
-      if (otherVotes.length === 0) continue
-      const majoritySize = majority(voters.length)
-      const hasMajority = (candidate: string) =>
-        votes.filter((vote) => vote.digest === candidate && !membersWithCopiedState.has(vote.peer)).length >=
-        majoritySize
-      const differingPeers = otherVotes.filter((vote) => vote.digest !== digest).map(({ peer }) => peer)
-      if (differingPeers.length === 0 || hasMajority(digest)) {
-        const agreeingVotes = otherVotes.filter(
-          (vote) => vote.digest === digest && !membersWithCopiedState.has(vote.peer),
-        )
-        const isConfirmed =
-          agreeingVotes.length >= majoritySize ||
-          (differingPeers.length === 0 && votes.length === voters.length)
-        return { type: 'agreed', index, isConfirmed }
-      }
-      return otherVotes.some((vote) => hasMajority(vote.digest))
-        ? { type: 'diverged', index }
-        : { type: 'disputed', index, peers: differingPeers }
+    const results = (this.#digestsByMember.get(this.#self) ?? [])
+      .toSorted((one, other) => other.index - one.index)
+      .flatMap((own) => this.#compareAt(own, voters, membersWithCopiedState) ?? [])
+    const [latest] = results
+    if (latest === undefined) return { type: 'nothing' }
+    for (const result of results) {
+      if (latest.type === 'disputed' && result.type === 'diverged') return result
+      if (result.type !== latest.type) break
+      if (result.type === 'agreed' && result.isConfirmed) return { ...result, index: latest.index }
     }
-    return { type: 'nothing' }
+    return latest
+  }
+
+  /** Returns undefined if no other voter has reported a digest at this index. */
+  #compareAt(
+    { index, digest }: Digest,
+    voters: readonly MemberId[],
+    membersWithCopiedState: ReadonlySet<MemberId>,
+  ): Exclude<ComparisonResult, { type: 'nothing' }> | undefined {
+    const votes = voters.flatMap((peer): DigestVote[] => {
+      const reportedDigest = this.#digestsByMember.get(peer)?.find((each) => each.index === index)
+      return reportedDigest === undefined ? [] : [{ peer, digest: reportedDigest.digest }]
+    })
+    const otherVotes = votes.filter(({ peer }) => peer !== this.#self)
+    if (otherVotes.length === 0) return undefined
+    const majoritySize = majority(voters.length)
+    const hasMajority = (candidate: string) =>
+      votes.filter((vote) => vote.digest === candidate && !membersWithCopiedState.has(vote.peer)).length >=
+      majoritySize
+    const differingPeers = otherVotes.filter((vote) => vote.digest !== digest).map(({ peer }) => peer)
+    if (differingPeers.length === 0 || hasMajority(digest)) {
+      const agreeingVotes = otherVotes.filter(
+        (vote) => vote.digest === digest && !membersWithCopiedState.has(vote.peer),
+      )
+      const isConfirmed =
+        agreeingVotes.length >= majoritySize ||
+        (differingPeers.length === 0 && votes.length === voters.length)
+      return { type: 'agreed', index, isConfirmed }
+    }
+    return otherVotes.some((vote) => hasMajority(vote.digest))
+      ? { type: 'diverged', index }
+      : { type: 'disputed', index, peers: differingPeers }
   }
 }
 

@@ -29,11 +29,11 @@ export class DivergenceMonitor {
   readonly #options: DivergenceMonitorOptions
   /**
    * The members' digests (hashes of the whole state), of two kinds that are compared separately. Digests are
-   * comparable only at the same log index. `periodic` digests are taken at fixed indexes, so even busy
-   * members can compare them. `lastWrite` digests are taken at each member's last write to LevelDB, which is
-   * at the same index when the cluster is idle.
+   * comparable only at the same log index. `periodic` digests are taken at fixed indexes, by every
+   * release, but may be minutes apart. `recent` digests are the timed digests, which busy members share, and
+   * those of each member's last write to LevelDB, which idle members share.
    */
-  readonly #digests: { readonly periodic: DigestComparison; readonly lastWrite: DigestComparison }
+  readonly #digests: { readonly periodic: DigestComparison; readonly recent: DigestComparison }
   /**
    * Set while the states differ and no majority agrees: the alarm, the members that differ, and when one of
    * them last sent a status.
@@ -53,7 +53,7 @@ export class DivergenceMonitor {
   constructor(options: DivergenceMonitorOptions) {
     const { self } = options
     this.#options = options
-    this.#digests = { periodic: new DigestComparison(self), lastWrite: new DigestComparison(self) }
+    this.#digests = { periodic: new DigestComparison(self), recent: new DigestComparison(self) }
   }
 
   /** The alarm for an operator while the states differ and no majority agrees; otherwise undefined. */
@@ -85,21 +85,22 @@ export class DivergenceMonitor {
     if (this.#digestDispute?.peers.has(peer))
       this.#digestDispute.lastStatusAt = this.#options.clock.monotonic()
     if (digest !== undefined) this.#digests.periodic.record(peer, digest)
-    if (writtenDigest !== undefined) this.#digests.lastWrite.record(peer, writtenDigest)
+    if (writtenDigest !== undefined) this.#digests.recent.record(peer, writtenDigest)
   }
 
   /** Compares the digests of this state with those that the members have reported. */
   compare(machine: StateMachine): void {
     const { self, storage, name, logger } = this.#options
     const { voters } = this.#options.replica.raft.log
-    const { periodic, lastWrite } = this.#digests
+    const { periodic, recent } = this.#digests
     if (machine.periodicDigest !== undefined) periodic.recordOwn(machine.periodicDigest)
-    lastWrite.recordOwn(machine.digest)
+    if (machine.timedDigest !== undefined) recent.recordOwn(machine.timedDigest)
+    recent.recordOwn(machine.digest)
     if (storage.unconfirmedCopyMarker.isSet) this.#membersWithUnconfirmedSnapshot.add(self)
     else this.#membersWithUnconfirmedSnapshot.delete(self)
     const result = chooseResultToActOn(
       periodic.compare(voters, this.#membersWithUnconfirmedSnapshot),
-      lastWrite.compare(voters, this.#membersWithUnconfirmedSnapshot),
+      recent.compare(voters, this.#membersWithUnconfirmedSnapshot),
     )
     if (result.type === 'diverged') {
       if (!this.#matchesLeadersLog) return
@@ -124,7 +125,7 @@ export class DivergenceMonitor {
 
   #forget(peer: MemberId): void {
     this.#digests.periodic.forget(peer)
-    this.#digests.lastWrite.forget(peer)
+    this.#digests.recent.forget(peer)
     this.#digestDispute?.peers.delete(peer)
   }
 

@@ -199,6 +199,11 @@ export const defaultThresholds = {
   cachedRows: 64 * 1024,
   /** The cache of users' usage starts again empty above this size, which fits about 150,000 prefixes. */
   prefixUsageBytes: 32 * mebibyte,
+  /**
+   * The first entry in each period of this much log time gets a timed digest. A period lasts for two status
+   * messages, so a member reports every such digest.
+   */
+  digestPeriodMs: 1000,
 }
 
 export type LimitsAndThresholds = { readonly limits: Limits; readonly thresholds: Thresholds }

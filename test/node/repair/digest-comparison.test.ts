@@ -114,10 +114,34 @@ describe("comparing the members' digests (hashes of their data)", () => {
     expect(digests.compare(abc)).toMatchObject({ type: 'agreed', index: 1024 })
   })
 
-  it('keeps only the last eight digests of each member', () => {
+  it('finds that this node has diverged, although a slower voter is missing at the highest index', () => {
+    const digests = comparisonOf({ a: { 1: 'x', 2: 'xx' }, b: { 1: 'y', 2: 'yy' }, c: { 1: 'y' } })
+    expect(digests.compare(abc)).toEqual({ type: 'diverged', index: 1 })
+  })
+
+  it('does not settle a dispute by an index before the last agreement', () => {
+    const digests = comparisonOf({
+      a: { 1: 'x', 2: 'z', 3: 'x' },
+      b: { 1: 'y', 2: 'z', 3: 'y' },
+      c: { 1: 'y' },
+    })
+    expect(digests.compare(abc)).toEqual({ type: 'disputed', index: 3, peers: ['b'] })
+  })
+
+  it('confirms a copy by the index of a slower voter, unless the digests have differed since', () => {
+    const a = { 1: 'x', 2: 'y', 3: 'z' }
+    const digests = comparisonOf({ a, b: a, c: { 1: 'x' } })
+    expect(digests.compare(abc, new Set('a'))).toEqual({ type: 'agreed', index: 3, isConfirmed: true })
+    digests.record('c', { index: 2, digest: 'other' })
+    expect(digests.compare(abc, new Set('a'))).toEqual({ type: 'agreed', index: 3, isConfirmed: false })
+  })
+
+  it('keeps only the last 64 digests of each member', () => {
     const digests = comparisonOf({ b: { 1024: 'x' } })
-    for (let n = 2; n <= 9; n++) digests.record('b', { index: n * 1024, digest: 'later' })
+    for (let n = 2; n <= 65; n++) digests.record('b', { index: n * 1024, digest: 'later' })
     digests.recordOwn({ index: 1024, digest: 'x' })
     expect(digests.compare(abc)).toEqual({ type: 'nothing' })
+    digests.recordOwn({ index: 2048, digest: 'later' })
+    expect(digests.compare(abc)).toMatchObject({ type: 'agreed' })
   })
 })

@@ -89,12 +89,18 @@ class Comparison {
 
   checkDigest(): void {
     const { member, recorded, isExact } = this.#options
-    const { digest, periodicDigest } = member.state
+    const { digest, timedDigest = digest, periodicDigest } = member.state
     if (!isExact) return
     expectSame(
       recorded.observations[digest.index]?.digest,
       digest.digest,
       `the digest at entry ${digest.index}`,
+    )
+    // Members compare a timed digest with the digest of another member's batch.
+    expectSame(
+      recorded.observations[timedDigest.index]?.digest,
+      timedDigest.digest,
+      `the timed digest at entry ${timedDigest.index}`,
     )
     const { periodicDigest: expected } = this.#observation(member.state.lastApplied)
     if (!member.isReleased || expected?.index === periodicDigest?.index)

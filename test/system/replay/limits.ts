@@ -80,7 +80,7 @@ const limitChoices: LimitChoices<Omit<Limits, 'tokenLazySessions'>> = {
   },
 }
 
-const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes'>> = {
+const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes' | 'digestPeriodMs'>> = {
   groupKeys: smallCounts,
   groupBytes: bytes,
   readKeys: smallCounts,
@@ -137,10 +137,15 @@ export function withinModel(limits: Limits): Limits {
 }
 
 export function drawThresholds(random: Random): Thresholds {
-  // This threshold follows another one, for the same reason as in `drawLimits`.
-  const { prefixUsageBytes: _, ...independent } = defaultThresholds
+  // These thresholds follow others, for the same reason as in `drawLimits`.
+  const { prefixUsageBytes: _, digestPeriodMs, ...independent } = defaultThresholds
   const thresholds = drawShrunk(independent, thresholdChoices, random)
-  return { ...thresholds, prefixUsageBytes: 100 * thresholds.cachedRows }
+  return {
+    ...thresholds,
+    prefixUsageBytes: 100 * thresholds.cachedRows,
+    // Some members take almost no timed digests, because taking a digest first finishes all pending work.
+    digestPeriodMs: thresholds.readKeys % 2 === 0 ? digestPeriodMs : Number.POSITIVE_INFINITY,
+  }
 }
 
 /**

@@ -1,7 +1,7 @@
 // The plan that a seed determines before a run begins: the size and speed of the cluster, its clients, and
 // its faults.
 
-import { formatLimits, type LimitsAndThresholds } from '../../../src/store/model/limits.ts'
+import { defaultThresholds, formatLimits, type LimitsAndThresholds } from '../../../src/store/model/limits.ts'
 import type { ValueLimits } from '../../../src/store/values/value-level.ts'
 import type { WatchLogLimits } from '../../../src/store/watch-log/watch-log.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -321,7 +321,8 @@ function drawSizes(random: Random, tenants: boolean): LimitsAndThresholds {
   const { rangeKeys, timelineChunkBytes, historyStepChanges, historyStepBytes } = all
   const some = { ...formatLimits, rangeKeys, timelineChunkBytes, historyStepChanges, historyStepBytes }
   const digestInterval = random.pick([16, 64, formatLimits.digestInterval])
-  return { limits: { ...(tenants ? all : some), digestInterval }, thresholds: drawThresholds(random) }
+  const thresholds = { ...drawThresholds(random), digestPeriodMs: defaultThresholds.digestPeriodMs }
+  return { limits: { ...(tenants ? all : some), digestInterval }, thresholds }
 }
 
 function nameHash(name: string): number {

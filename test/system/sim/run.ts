@@ -242,8 +242,6 @@ class Scenario {
     await this.operator.restoreService('a healed cluster serves again')
     if (!observer.hasStoppedChecks) await this.#awaitClientProgress()
     await used.stop()
-    // A wrong state is awaited only now, because busy members seldom report their digests at the same entry.
-    if (this.#members.some(hasWrongState)) await this.#dataLoss.pause()
     const wrong = (machine: Machine) => (hasWrongState(machine) ? ['its state is wrong'] : [])
     await this.operator.restoreService(
       'a wrong state is replaced',
