@@ -1,5 +1,5 @@
 // Reclaims disk space even without writes (`safety.md`, rule 27), and compacts the deleted rows that slow
-// listings down.
+// listings down. It also has LevelDB reopened when its MANIFEST or LOG has grown.
 //
 // Normally each LevelDB batch drops old events from the watch log, starts the garbage collection of value
 // files, and lets LevelDB compact. But a node with a full disk refuses writes, so no batch would ever free
@@ -36,6 +36,7 @@ type MaintenanceOptions = {
   readonly clock: Clock
   /** Whether the state has failed, or is being closed. */
   readonly isStopped: () => boolean
+  readonly endLongReads: () => Promise<void>
   /** Called with an error of LevelDB or of the value files. */
   readonly onError: (error: unknown) => void
 }
@@ -75,6 +76,9 @@ const minFreeBytesToCompact = 128 * MiB
  */
 const reclaimSpaceTimeLimitMs = 10_000
 
+/** The pause after a reopening of LevelDB that was given up, because each attempt holds up reads briefly. */
+const reopenRetryMs = 60_000
+
 /** Fewer deleted bytes than this are not worth a compaction. */
 const minDeletedBytesToCompact = MiB
 
@@ -104,6 +108,7 @@ export class StateMaintenance {
   #roundIntervalMs: number = roundInterval.minMs
   readonly #delay = new CleanupDelay()
   #lastLowSpaceAlarmAt = Number.NEGATIVE_INFINITY
+  #nextReopenAt = Number.NEGATIVE_INFINITY
   #hasSpaceToCompact = true
   #hasCompactedWholeDatabase = false
   /** The key ranges whose LevelDB files may still contain purged values. */
@@ -143,11 +148,14 @@ export class StateMaintenance {
     const mustErasePurgedValues = this.#spansWithPurgedValues.length > 0
     const hasObsoleteFiles = this.#options.database.tables?.hasObsoleteFiles() === true
     const isDue = isLow || round !== undefined
-    if (!this.#hasSpaceToCompact || !(isDue || mustErasePurgedValues || hasObsoleteFiles)) return
+    const isReopenDue = now >= this.#nextReopenAt && this.#options.database.tables?.isReopenDue() === true
+    if (!this.#hasSpaceToCompact || !(isDue || mustErasePurgedValues || hasObsoleteFiles || isReopenDue))
+      return
     const compact = async () => {
+      if (isReopenDue) await this.#reopen()
       if (mustErasePurgedValues) await this.#compactPurgedRanges()
       else if (isDue) await this.#compactTables({ isLow, reclaimsSpace })
-      else await this.#options.database.tables?.flushMemtable()
+      else if (hasObsoleteFiles) await this.#options.database.tables?.flushMemtable()
     }
     this.#runningCompaction ??= compact()
       .catch(onError)
@@ -191,6 +199,12 @@ export class StateMaintenance {
           last: Buffer.from(lastName, 'latin1'),
         })
     }
+  }
+
+  async #reopen(): Promise<void> {
+    const { database, clock, endLongReads, onError } = this.#options
+    const isReopened = await database.tables?.reopen({ endLongReads, onError })
+    if (!isReopened) this.#nextReopenAt = clock.monotonic() + reopenRetryMs
   }
 
   async #compactPurgedRanges(): Promise<void> {

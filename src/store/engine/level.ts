@@ -10,12 +10,13 @@ import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'
 import { keysSplitAcrossTables } from '../leveldb/legacy/torn-keys.ts'
 import { LevelFormatError } from '../leveldb/level-bytes.ts'
-import { loadManifest } from '../leveldb/level-files.ts'
 import { hasChangesInLogs, type RowCallback, scanTables } from '../leveldb/level-scan.ts'
 import { linkLevel } from '../leveldb/link-level.ts'
+import { ManifestFollower } from '../leveldb/manifest-follower.ts'
 import { PointReads } from '../leveldb/point-reads.ts'
 import type { Row } from './overlay.ts'
 import { ReadWriteLock } from './read-write-lock.ts'
+import { Reopener } from './reopener.ts'
 import { SlowReadDetector } from './slow-read-detector.ts'
 
 /** The bounds of a range of rows, and how to read it. */
@@ -108,6 +109,9 @@ export type LevelTables = {
   readonly hasObsoleteFiles: () => boolean
   /** Writes LevelDB's memtable into a table, and removes the files that nothing uses any more. */
   readonly flushMemtable: () => Promise<void>
+  /** Whether the compactions have made LevelDB's MANIFEST or LOG so large that it is time for `reopen`. */
+  readonly isReopenDue: () => boolean
+  readonly reopen: Reopener['reopen']
 }
 
 export type SweepOptions = {
@@ -306,8 +310,12 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
       // Every compaction begins with the memtable, and no table has this key.
       return this.#compactRange(Uint8Array.of(255), Uint8Array.of(255))
     },
+    isReopenDue: () => this.#reopener.isDue,
+    reopen: (options) => this.#reopener.reopen(options),
   }
 
+  readonly #manifest: ManifestFollower
+  readonly #reopener: Reopener
   readonly #pointReads: PointReads
   readonly #slowReads = new SlowReadDetector(realClock)
   readonly #memtableBytes: number
@@ -322,12 +330,25 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     { writeBufferSize, minBytesForPointReads = 64 * 1024 * 1024 }: LevelOptions,
   ) {
     super(directory, { ...encodings, writeBufferSize })
-    this.#pointReads = new PointReads(directory, minBytesForPointReads)
+    this.#manifest = new ManifestFollower(directory)
+    this.#reopener = new Reopener(
+      {
+        lock: this.lock,
+        getSync: (key) => super.getSync(key),
+        flushMemtable: this.tables.flushMemtable,
+        createCheckpoint: () => this.createCheckpoint(),
+        open: () => this.open({ createIfMissing: false }),
+        close: () => this.close(),
+      },
+      this.#manifest,
+    )
+    this.#pointReads = new PointReads(this.#manifest, minBytesForPointReads)
     this.#memtableBytes = writeBufferSize
   }
 
   pinIterator(range: RowRange): PinnedIterator {
     const iterator = iteratorWithoutSnapshot(this, range)
+    const onClosed = this.#reopener.trackIterator()
     const compactionCount = this.#compactionCount
     const writtenBytes = this.#writtenBytes
     return {
@@ -340,7 +361,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
       },
       prefersThreadPool: () => realClock.monotonic() < this.#seeksPausedUntil,
       close: async () => {
-        await iterator.close()
+        await iterator.close().finally(onClosed)
         // LevelDB removes replaced tables only at the end of a compaction, which an idle node may never start.
         this.#hasObsoleteFiles ||=
           this.#compactionCount > compactionCount || this.#writtenBytes > writtenBytes + this.#memtableBytes
@@ -349,6 +370,8 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   }
 
   override getSync(key: Uint8Array): Uint8Array | undefined {
+    const { standIn } = this.#reopener
+    if (standIn !== undefined) return standIn.getSync(key)
     const pointRead = this.status === 'open' ? this.#pointReads.find(key) : undefined
     return pointRead === undefined ? super.getSync(key) : pointRead.value
   }
@@ -377,11 +400,13 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
-    return this.#pointReads.trackBatch((onKey) =>
-      writeRows(this, rows, clock, (key, valueBytes) => {
-        this.#writtenBytes += key.length + valueBytes + memtableBytesPerRow
-        onKey(key)
-      }),
+    return this.#reopener.runBatch(rows.at(-1)?.key, () =>
+      this.#pointReads.trackBatch((onKey) =>
+        writeRows(this, rows, clock, (key, valueBytes) => {
+          this.#writtenBytes += key.length + valueBytes + memtableBytesPerRow
+          onKey(key)
+        }),
+      ),
     )
   }
 
@@ -393,10 +418,10 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     await realDisk.removeDirectory(join(this.location, checkpointsDirectory))
   }
 
-  async createCheckpoint(): Promise<Checkpoint> {
+  async createCheckpoint(): Promise<Required<Checkpoint>> {
     checkpointCount += 1
     const directory = join(this.location, checkpointsDirectory, String(checkpointCount))
-    await linkLevel(this.location, directory)
+    await linkLevel(this.#manifest, directory)
     let rows: Level<Uint8Array, Uint8Array> | undefined
     let isClosed = false
     const openCheckpoint = async () => {
@@ -436,13 +461,14 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     }
   }
 
-  #compactRange(from: Uint8Array, to: Uint8Array): Promise<void> {
-    return (this as unknown as NativeLevel).compactRange(from, to)
+  async #compactRange(from: Uint8Array, to: Uint8Array): Promise<void> {
+    await (this as unknown as NativeLevel).compactRange(from, to)
+    await this.#reopener.measureLog()
   }
 
   async #compactionSteps(span: KeySpan): Promise<readonly KeySpan[]> {
     try {
-      return compactionSteps((await loadManifest(realDisk, this.location)).tables, span, compactionStepBytes)
+      return compactionSteps((await this.#manifest.read()).tables, span, compactionStepBytes)
     } catch (error) {
       // The list of tables is in the MANIFEST, which can look malformed while LevelDB appends to it. Without
       // that list the span cannot be split into steps, so it is compacted in one step.

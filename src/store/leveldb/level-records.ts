@@ -1,18 +1,19 @@
 // Parses LevelDB's append-only files: its log and its MANIFEST. Both consist of records in blocks of 32 KiB,
-// and each part of a record has a CRC.
+// and each part of a record has a CRC. It also encodes the MANIFEST of a checkpoint.
 //
 // LevelDB drops records that it cannot read, and treats a part that extends past the end of the file as a
 // torn last write. This parser throws in both cases, because the dropped records would vanish without a
 // trace.
 
+import { varintSize, writeVarint } from '../../runtime/byte-reader.ts'
 import { maskedCrc32c } from './crc32c.ts'
 import { LevelFormatError, levelReader } from './level-bytes.ts'
 
 export const blockSize = 32 * 1024
 /** The header of each part of a record: masked CRC u32 | length u16 | type u8. */
 export const headerSize = 7
-export const recordPartTypes = { full: 1, first: 2, last: 4 } as const
-const { full, first, last } = recordPartTypes
+export const recordPartTypes = { full: 1, first: 2, middle: 3, last: 4 } as const
+const { full, first, middle, last } = recordPartTypes
 
 /**
  * Yields all records of a file from the offset `from` on. Throws `LevelFormatError` unless the file consists
@@ -172,6 +173,8 @@ export type Manifest = {
   readonly comparator: string | undefined
   /** The number of the oldest live log. Older logs have been flushed to tables. */
   readonly logNumber: number | undefined
+  readonly nextFileNumber: number | undefined
+  readonly lastSequence: number | undefined
   readonly tables: readonly LiveTable[]
 }
 
@@ -180,7 +183,7 @@ export type Manifest = {
  * `LevelFormatError` unless the file is intact to its last byte.
  */
 export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest): Manifest {
-  let { comparator, logNumber } = earlierManifest ?? {}
+  let { comparator, logNumber, nextFileNumber, lastSequence } = earlierManifest ?? {}
   const tables = new Map(earlierManifest?.tables.map((table) => [`${table.level}/${table.number}`, table]))
   for (const record of levelRecords(file, from)) {
     const editReader = levelReader(record)
@@ -194,12 +197,13 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
         case 2:
           logNumber = editReader.varint()
           break
-        // Tags 3 and 4 are the next file number and the last sequence number, which are not needed. Tag 9 is
-        // the previous log, which LevelDB always writes as 0.
         case 3:
-        case 4:
-          editReader.varint()
+          nextFileNumber = editReader.varint()
           break
+        case 4:
+          lastSequence = editReader.varint()
+          break
+        // Tag 9 is the previous log, which LevelDB always writes as 0.
         case 9:
           if (editReader.varint() !== 0) throw new LevelFormatError('it names a previous log')
           break
@@ -228,5 +232,63 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
     // level.
     for (const [location, table] of addedTables) tables.set(location, table)
   }
-  return { comparator, logNumber, tables: [...tables.values()] }
+  const earlierTables = new Set(earlierManifest?.tables)
+  const liveTables = [...tables.values()].map((table) =>
+    earlierTables.has(table) ? table : withOwnKeys(table),
+  )
+  return { comparator, logNumber, nextFileNumber, lastSequence, tables: liveTables }
+}
+
+/** Copies a table's keys, because views would keep all bytes that were read with them in memory. */
+function withOwnKeys(table: LiveTable): LiveTable {
+  const copy = (key: Buffer) => Buffer.from(new Uint8Array(key).buffer)
+  return { ...table, smallestKey: copy(table.smallestKey), largestKey: copy(table.largestKey) }
+}
+
+/** Encodes a MANIFEST of one record, which lists the live tables. `readManifest` explains the tags. */
+export function encodeManifest(manifest: Manifest): Buffer {
+  const { comparator, logNumber, nextFileNumber, lastSequence, tables } = manifest
+  if (
+    comparator === undefined ||
+    logNumber === undefined ||
+    nextFileNumber === undefined ||
+    lastSequence === undefined
+  )
+    throw new LevelFormatError('the MANIFEST is incomplete')
+  const fields: (number | Buffer)[] = [
+    1,
+    Buffer.from(comparator),
+    2,
+    logNumber,
+    3,
+    nextFileNumber,
+    4,
+    lastSequence,
+  ]
+  for (const { level, number, bytes, smallestKey, largestKey } of tables)
+    fields.push(7, level, number, bytes, smallestKey, largestKey)
+  const sizeOf = (field: number | Buffer) =>
+    typeof field === 'number' ? varintSize(field) : varintSize(field.length) + field.length
+  const record = Buffer.alloc(fields.reduce<number>((sum, field) => sum + sizeOf(field), 0))
+  let at = 0
+  for (const field of fields) {
+    at = writeVarint(record, at, typeof field === 'number' ? field : field.length)
+    if (typeof field !== 'number') at += field.copy(record, at)
+  }
+  return fileWithRecord(record)
+}
+
+function fileWithRecord(record: Buffer): Buffer {
+  const partSize = blockSize - headerSize
+  const blocks: Buffer[] = []
+  for (let at = 0; at < record.length; at += partSize) {
+    const block = Buffer.concat([Buffer.alloc(headerSize), record.subarray(at, at + partSize)])
+    const isLast = at + partSize >= record.length
+    block.writeUInt16LE(block.length - headerSize, 4)
+    if (at === 0) block[6] = isLast ? full : first
+    else block[6] = isLast ? last : middle
+    block.writeUInt32LE(maskedCrc32c(block, 6, block.length))
+    blocks.push(block)
+  }
+  return Buffer.concat(blocks)
 }

@@ -1,12 +1,13 @@
-// Copies an open LevelDB cheaply. The tables are hard-linked, because they are immutable. Only the MANIFEST
-// and the logs are copied.
+// Copies an open LevelDB cheaply. The tables are hard-linked, because they are immutable. The logs are copied,
+// and the copy gets a MANIFEST of only the live tables.
 
-import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasCode } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
-import { readManifest, selectLogFiles, tableFile } from './level-records.ts'
+import { encodeManifest, selectLogFiles, tableFile } from './level-records.ts'
+import type { ManifestFollower } from './manifest-follower.ts'
 
 /**
  * The maximum number of attempts to copy. An attempt fails if a compaction removes a table before it is
@@ -15,15 +16,15 @@ import { readManifest, selectLogFiles, tableFile } from './level-records.ts'
 const maxAttempts = 20
 
 /**
- * Copies the LevelDB in `from` to the directory `to`. The source may be open, but must not be written to
+ * Copies the followed LevelDB to the directory `to`. The source may be open, but must not be written to
  * meanwhile. A compaction may run: if it removes a file before the file is linked, the copy starts again. On
  * a disk error, removes `to` and rejects.
  */
-export async function linkLevel(from: string, to: string): Promise<void> {
+export async function linkLevel(source: ManifestFollower, to: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
       await mkdir(to, { recursive: true })
-      return await linkOnce(from, to)
+      return await linkOnce(source, to)
     } catch (error) {
       await rm(to, { recursive: true, force: true })
       if (attempt === maxAttempts || !isTransient(error)) throw error
@@ -31,11 +32,10 @@ export async function linkLevel(from: string, to: string): Promise<void> {
   }
 }
 
-async function linkOnce(from: string, to: string): Promise<void> {
-  const currentFileContent = await readFile(join(from, 'CURRENT'))
-  const manifestName = currentFileContent.toString().trimEnd()
-  const manifestBytes = await readFile(join(from, manifestName))
-  const { tables, logNumber = 0 } = readManifest(manifestBytes)
+async function linkOnce(source: ManifestFollower, to: string): Promise<void> {
+  const from = source.directory
+  const manifest = await source.read()
+  const { tables, logNumber = 0 } = manifest
   const logs = selectLogFiles(await readdir(from), logNumber)
   // The MANIFEST that was just read needs this log file. If the file is gone, LevelDB has meanwhile flushed
   // its rows to a table that this MANIFEST does not list. The error makes the copy start again.
@@ -48,8 +48,8 @@ async function linkOnce(from: string, to: string): Promise<void> {
       await realDisk.link(join(from, name), join(to, name))
     }),
   )
-  await writeFile(join(to, manifestName), manifestBytes)
-  await writeFile(join(to, 'CURRENT'), currentFileContent)
+  await writeFile(join(to, manifest.name), encodeManifest(manifest))
+  await writeFile(join(to, 'CURRENT'), `${manifest.name}\n`)
 }
 
 /**

@@ -14,17 +14,15 @@ import { join } from 'node:path'
 import { Mutex } from '../../runtime/mutex.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
-import { readFileFrom } from './level-files.ts'
 import {
-  blockSize,
   findTableForKey,
   type LiveTable,
   type Manifest,
-  readManifest,
   selectLogFiles,
   sortedRuns,
   tableFile,
 } from './level-records.ts'
+import type { ManifestFollower } from './manifest-follower.ts'
 import { bloomBit, bloomMayContain, closeTables, hashOfKey, TableLookup } from './table-lookup.ts'
 
 /**
@@ -43,10 +41,10 @@ const logBloomFilterSize = { bytes: 1024 * 1024, probes: 3 } as const
 type LogKeyFilter = { logNumber: number | undefined; readonly bits: Uint8Array }
 
 export class PointReads {
-  readonly #directory: string
+  readonly #follower: ManifestFollower
   readonly #minTableBytesToEnable: number
-  /** The parsed MANIFEST, with its file name and the number of bytes parsed so far. */
-  #manifest: (Manifest & { readonly name: string; readonly bytes: number }) | undefined
+  /** The MANIFEST as of the last refresh. */
+  #manifest: Manifest | undefined
   /**
    * The MANIFEST's tables, grouped into sorted runs of non-overlapping tables, newest first. The list is
    * empty while the tables total less than `#minTableBytesToEnable`, so that LevelDB does all reads.
@@ -67,8 +65,8 @@ export class PointReads {
   #isRefreshDue = false
 
   /** While LevelDB's tables total less than `minTableBytesToEnable`, all reads are left to LevelDB. */
-  constructor(directory: string, minTableBytesToEnable: number) {
-    this.#directory = directory
+  constructor(follower: ManifestFollower, minTableBytesToEnable: number) {
+    this.#follower = follower
     this.#minTableBytesToEnable = minTableBytesToEnable
   }
 
@@ -154,7 +152,7 @@ export class PointReads {
 
   #loadLookup(table: LiveTable): TableLookup | undefined {
     if (this.#indexAndFilterBytes >= maxIndexAndFilterBytes) return undefined
-    const lookup = new TableLookup(join(this.#directory, tableFile(table)), table)
+    const lookup = new TableLookup(join(this.#follower.directory, tableFile(table)), table)
     this.#lookupByTable.set(table, lookup)
     this.#indexAndFilterBytes += lookup.memoryBytes
     return lookup
@@ -182,22 +180,13 @@ export class PointReads {
    * has the table with its rows.
    */
   async #refresh(): Promise<void> {
-    const names = await realDisk.list(this.#directory)
+    const names = await realDisk.list(this.#follower.directory)
     const [name, secondManifestName] = names.filter((entry) => entry.startsWith('MANIFEST-'))
     if (name === undefined || secondManifestName !== undefined)
       throw new Error('LevelDB must have one MANIFEST')
-    const previousManifest = this.#manifest?.name === name ? this.#manifest : undefined
-    // Only the new records are read, because the file grows for as long as LevelDB is open.
-    const offsetInBlock = (previousManifest?.bytes ?? 0) % blockSize
-    const blockStart = (previousManifest?.bytes ?? 0) - offsetInBlock
-    const manifestTail = await readFileFrom(realDisk, join(this.#directory, name), blockStart)
-    if (manifestTail.length > offsetInBlock)
-      this.#useManifest({
-        ...readManifest(manifestTail, offsetInBlock, previousManifest),
-        name,
-        bytes: blockStart + manifestTail.length,
-      })
-    const firstLogNumber = this.#manifest?.logNumber ?? 0
+    const manifest = await this.#follower.read(name)
+    if (manifest !== this.#manifest) this.#useManifest(manifest)
+    const firstLogNumber = manifest.logNumber ?? 0
     const newestLogNumber = selectLogFiles(names, firstLogNumber).at(-1)?.number ?? firstLogNumber
     this.#logFilters[0].logNumber ??= newestLogNumber
     if (newestLogNumber > this.#logFilters[0].logNumber) {
@@ -212,7 +201,7 @@ export class PointReads {
     ]
   }
 
-  #useManifest(manifest: Manifest & { readonly name: string; readonly bytes: number }): void {
+  #useManifest(manifest: Manifest): void {
     const { tables } = manifest
     this.#manifest = manifest
     this.#sortedRuns =

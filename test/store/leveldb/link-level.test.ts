@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { Level } from 'level'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { linkLevel } from '../../../src/store/leveldb/link-level.ts'
+import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
 import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
 
 const encodings = { keyEncoding: 'utf8', valueEncoding: 'view' } as const
@@ -57,7 +58,7 @@ describe('a linked copy of an open LevelDB', () => {
     for (let round = 0; round < 5; round++) {
       await write()
       const copy = join(directory, `copy-${round}`)
-      await linkLevel(level.location, copy)
+      await linkLevel(new ManifestFollower(level.location), copy)
       const expected = await rowsOf(level)
       await write()
       expect(await rowsIn(copy)).toEqual(expected)
@@ -70,7 +71,7 @@ describe('a linked copy of an open LevelDB', () => {
       await write()
       const elsewhere = await mkdtemp('/dev/shm/trivet-link-level-')
       try {
-        await linkLevel(level.location, join(elsewhere, 'copy'))
+        await linkLevel(new ManifestFollower(level.location), join(elsewhere, 'copy'))
         expect(await rowsIn(join(elsewhere, 'copy'))).toEqual(await rowsOf(level))
       } finally {
         await rm(elsewhere, { recursive: true })
@@ -79,7 +80,9 @@ describe('a linked copy of an open LevelDB', () => {
   )
 
   it('leaves no directory behind if the copy fails', async () => {
-    await expect(linkLevel(join(directory, 'nowhere'), join(directory, 'copy'))).rejects.toThrow('ENOENT')
+    await expect(
+      linkLevel(new ManifestFollower(join(directory, 'nowhere')), join(directory, 'copy')),
+    ).rejects.toThrow('ENOENT')
     expect(await readdir(directory)).toEqual(['level'])
   })
 })

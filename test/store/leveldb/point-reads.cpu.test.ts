@@ -16,6 +16,7 @@ import type { BlockHandle } from '../../../src/store/leveldb/block-cursor.ts'
 import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { blockSize } from '../../../src/store/leveldb/level-records.ts'
 import { blockEndOffset, checkIndexAndFilter } from '../../../src/store/leveldb/level-table.ts'
+import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
 import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { clearFilters } from './table-corruption.ts'
@@ -135,7 +136,7 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
   it('returns the same rows as LevelDB during batches and compactions, and after restarts', async () => {
     const keys = drawKeys(2000)
     await open(never)
-    const points = new PointReads(directory, 0)
+    const points = new PointReads(new ManifestFollower(directory), 0)
     const manifest = join(directory, (await readFile(join(directory, 'CURRENT'), 'utf8')).trimEnd())
     // The MANIFEST is parsed incrementally, so make it grow past the end of its first block.
     while ((await readFile(manifest)).length < blockSize) await compare(points, keys, 10)
@@ -143,14 +144,14 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
     for (let restart = 0; restart < 2; restart++) {
       await level.close()
       await open(never)
-      await compareEnough(new PointReads(directory, 0), keys, 500)
+      await compareEnough(new PointReads(new ManifestFollower(directory), 0), keys, 500)
     }
   })
 
   it('returns the same rows as LevelDB while the MANIFEST cannot be read, and afterwards', async () => {
     const keys = drawKeys(2000)
     await open(never)
-    const points = new PointReads(directory, 0)
+    const points = new PointReads(new ManifestFollower(directory), 0)
     const second = join(directory, 'MANIFEST-999999')
     for (let round = 0; round < 4; round++) {
       await compareEnough(points, keys, 200)
@@ -216,7 +217,7 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
 
   it('falls back to LevelDB for a key that was being written while LevelDB switched log files', async () => {
     await fillThreeTables(numbered)
-    const points = new PointReads(directory, 0)
+    const points = new PointReads(new ManifestFollower(directory), 0)
     const refresh = async () => {
       await points.trackBatch(async () => {})
       await points.closeFiles()
@@ -238,7 +239,7 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
 
   it("leaves the read of a newly written key to LevelDB if it could not list LevelDB's files after the write", async () => {
     await fillThreeTables(numbered)
-    const points = new PointReads(directory, 0)
+    const points = new PointReads(new ManifestFollower(directory), 0)
     const write = async (...rows: Row[]) => {
       await points.trackBatch((onKey) => writeRows(level, rows, realClock, onKey))
       await points.closeFiles()

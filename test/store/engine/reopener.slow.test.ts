@@ -1,0 +1,232 @@
+// Tests that an old process costs no more than a new one: LevelDB's MANIFEST is followed, and LevelDB is
+// reopened when that file or its LOG has grown (rule 28).
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { existsSync, globSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
+import { overdueFactor, reopenAtBytes } from '../../../src/store/engine/reopener.ts'
+import { blockSize, encodeManifest, readManifest } from '../../../src/store/leveldb/level-records.ts'
+import { metaKey } from '../../../src/store/rows/row-keys.ts'
+import { hasProcfs } from '../../../src/testing/chaos/cluster/local-nodes.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { growLog, growManifest, manifestPathOf } from '../../support/ageing.ts'
+import { set, TestStates } from '../../support/state-fixtures.ts'
+
+const enoughSpace = { isLow: false, freeBytes: 2 ** 40 }
+const keys = ['a', 'b', 'c']
+const everything = { first: Buffer.of(0), last: Buffer.of(255) }
+let states: TestStates
+
+beforeEach(() => {
+  states = new TestStates()
+})
+
+afterEach(async () => {
+  vi.restoreAllMocks()
+  await states[Symbol.asyncDispose]()
+})
+
+async function openState() {
+  const directory = await states.directory()
+  const level = await openLevel(directory, undefined, 0)
+  const tables = level.tables ?? assert.fail()
+  const machine = await states.open(level)
+  const { state } = machine
+  await machine.run(...keys.map((key) => set(key, key)))
+  await state.flush()
+  const reopen = vi.spyOn(tables, 'reopen')
+  const { monotonic } = realClock
+  let skippedMs = 0
+  vi.spyOn(realClock, 'monotonic').mockImplementation(() => monotonic() + skippedMs)
+  return {
+    directory,
+    level,
+    tables,
+    machine,
+    state,
+    reopen,
+    manifestBytes: () => statSync(manifestPathOf(directory)).size,
+    openRead: () =>
+      state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000, valueBytes: 10 }),
+    async age(bytes = reopenAtBytes.manifest + blockSize) {
+      growManifest(directory, bytes)
+      await tables.compact(everything, () => false)
+    },
+    async maintainFor(seconds: number, space = enoughSpace) {
+      for (let second = 0; second < seconds; second++) {
+        skippedMs += 1000
+        state.maintain(space)
+        await Promise.allSettled([reopen.mock.results.at(-1)?.value])
+        await nextTurn()
+      }
+    },
+  }
+}
+
+describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
+  it('reads no old record of its MANIFEST for a cleanup or a scrub, and sends none in a snapshot', async () => {
+    const { directory, tables, state, age } = await openState()
+    await age(8 * blockSize)
+    // Any reader of the old records would now fail.
+    writeFileSync(manifestPathOf(directory), Buffer.alloc(blockSize, 1), { flag: 'r+' })
+    const allocate = vi.spyOn(Buffer, 'allocUnsafeSlow')
+    await tables.compact(everything, () => true)
+    expect(Math.max(...allocate.mock.calls.map(([bytes]) => bytes))).toBeLessThan(blockSize)
+    await state.verifyRows({ checksTableFiles: true })
+    const { files, close } = await state.copies.snapshotInFiles()
+    await close()
+    expect(files.find(({ name }) => name.startsWith('MANIFEST'))?.bytes).toBeLessThan(1000)
+  })
+
+  it('is reopened once at the limit of its MANIFEST, but not before, and not on a full disk', async () => {
+    const { directory, reopen, age, maintainFor, manifestBytes } = await openState()
+    await age(reopenAtBytes.manifest - blockSize)
+    await maintainFor(900)
+    await age(2 * blockSize)
+    await maintainFor(900, { isLow: true, freeBytes: 0 })
+    expect(reopen).not.toHaveBeenCalled()
+    await maintainFor(900)
+    expect(reopen).toHaveBeenCalledOnce()
+    expect(manifestBytes()).toBeLessThan(1000)
+    expect(readdirSync(join(directory, 'frozen'))).toEqual([])
+    expect(states.failures).toEqual([])
+  })
+
+  it('drops its LOG at the limit', async () => {
+    const { directory, tables, maintainFor, reopen } = await openState()
+    growLog(directory, reopenAtBytes.log)
+    await tables.flushMemtable()
+    await maintainFor(900)
+    expect(reopen).toHaveBeenCalledOnce()
+    expect(statSync(join(directory, 'LOG')).size).toBeLessThan(10_000)
+    expect(existsSync(join(directory, 'LOG.old'))).toBe(false)
+  })
+
+  it('serves writes, reads, listings and scrubs while it is reopened', async () => {
+    const { level, tables, machine, state } = await openState()
+    let reopenings = 0
+    let readsWhileClosed = 0
+    const repeat = async (step: () => Promise<unknown>) => {
+      while (reopenings < 10) await step().then(() => nextTurn())
+    }
+    const options = { endLongReads: vi.fn(), onError: vi.fn() }
+    await Promise.all([
+      repeat(async () => (await tables.reopen(options)) && reopenings++),
+      repeat(async () => {
+        const value = randomBytes(machine.next % 2 === 0 ? 10 : 400).toString('hex')
+        const before = level.getSync(metaKey)
+        await machine.run(set('a', value))
+        await state.flush()
+        expect(level.getSync(metaKey)).not.toEqual(before)
+        expect(await machine.text('a')).toBe(value)
+      }),
+      repeat(async () => {
+        if (level.status !== 'open') readsWhileClosed += 1
+        assert(level.getSync(metaKey))
+      }),
+      repeat(async () => {
+        const { items } = await state.reads.list({ store: 'default', limit: 10, maxBytes: 10_000 })
+        expect(items).toHaveLength(keys.length)
+      }),
+      repeat(() => state.verifyRows()),
+    ])
+    await state.verifyRows()
+    expect(readsWhileClosed).toBeGreaterThan(0)
+    expect(options.endLongReads).not.toHaveBeenCalled()
+    expect(states.failures).toEqual([])
+  })
+
+  it('lets a long read finish before it is reopened', async () => {
+    const { tables, reopen, age, openRead, maintainFor, manifestBytes } = await openState()
+    await age()
+    const read = await openRead()
+    await maintainFor(900)
+    expect(reopen).not.toHaveBeenCalled()
+    // A read may also begin just before the reopening takes the lock.
+    expect(await tables.reopen({ endLongReads: () => assert.fail(), onError: vi.fn() })).toBe(false)
+    expect(await Array.fromAsync(read.pages())).toHaveLength(keys.length)
+    await maintainFor(2)
+    expect(manifestBytes()).toBeLessThan(1000)
+  })
+
+  it('ends long reads once the reopening is overdue, but not while a lack of descriptors prevents it anyway', async () => {
+    const { reopen, age, openRead, maintainFor, manifestBytes } = await openState()
+    const [early, late] = [await openRead(), await openRead()]
+    await age(overdueFactor * reopenAtBytes.manifest + blockSize)
+    const link = vi.spyOn(realDisk, 'link').mockRejectedValue(new Error('Too many open files'))
+    await maintainFor(890)
+    expect(reopen.mock.calls.length).toBeLessThan(20)
+    expect(await Array.fromAsync(early.pages())).toHaveLength(keys.length)
+    link.mockRestore()
+    await eventually('a new MANIFEST', () => maintainFor(60).then(() => manifestBytes() < 1000))
+    await expect(Array.fromAsync(late.pages())).rejects.toMatchObject({ code: 'overloaded' })
+    expect(states.failures).toEqual([])
+  })
+
+  it.each([
+    ['lost its last batch', () => Buffer.alloc(0), 'lack the last batch'],
+    ['a flipped bit', (log: Buffer) => log.fill(log.readUInt8(20) ^ 1, 20, 21), 'fails its checksum'],
+  ])('reports corruption instead of opening a log that has %s', async (_, damage, text) => {
+    const { directory, machine, state, age, maintainFor } = await openState()
+    await age()
+    vi.spyOn(
+      LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> },
+      'compactRange',
+    ).mockResolvedValue()
+    await machine.run(set('a', 'new'))
+    await state.flush()
+    for (const log of globSync(join(directory, '*.log'))) writeFileSync(log, damage(readFileSync(log)))
+    await maintainFor(1)
+    expect(states.failures).toMatchObject([
+      { type: 'corrupt', error: { message: expect.stringContaining(text) } },
+    ])
+  })
+
+  it('fails with a disk error, also for a waiting read, if LevelDB cannot be opened again, and loses nothing', async () => {
+    const { directory, state, age, openRead, maintainFor } = await openState()
+    await age()
+    let waitingRead: Promise<unknown> | undefined
+    vi.spyOn(LevelOnDisk.prototype, 'open').mockImplementationOnce(async () => {
+      waitingRead = openRead().catch((error: unknown) => error)
+      throw new Error('IO error: No space left on device')
+    })
+    await maintainFor(1)
+    expect(states.failures).toMatchObject([{ type: 'disk' }])
+    expect(await waitingRead).toMatchObject({ name: 'StateDiskError' })
+    await state.close()
+    expect(await (await states.open(await openLevel(directory))).text('c')).toBe('c')
+  })
+
+  it('closes cleanly while it is being reopened', async () => {
+    const { directory, state, reopen, age } = await openState()
+    await age()
+    state.maintain(enoughSpace)
+    await state.close()
+    expect(reopen).toHaveResolvedWith(true)
+    expect((await states.open(await openLevel(directory))).state.verified).toBe(true)
+  })
+})
+
+it("a checkpoint's MANIFEST is read back alike, wherever its record ends in a block", () => {
+  const counters = { comparator: 'c', logNumber: 7, nextFileNumber: 2 ** 33, lastSequence: 2 ** 45 }
+  for (const blocks of [1, 3]) {
+    for (let bytes = blocks * blockSize - 80; bytes < blocks * blockSize; bytes++) {
+      const table = {
+        level: 2,
+        number: 5,
+        bytes: 9,
+        smallestKey: randomBytes(9),
+        largestKey: randomBytes(bytes),
+      }
+      const manifest = { ...counters, tables: [table] }
+      assert.deepEqual(readManifest(encodeManifest(manifest)), manifest)
+    }
+  }
+})
