@@ -63,6 +63,10 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
     this.#servers.set(id, new Server(this.#plan(id).start, join(this.#directory, `${id}.output`)))
   }
 
+  pid(id: string): number {
+    return this.#server(id).pid
+  }
+
   signal(id: string, signal: NodeJS.Signals): void {
     this.#server(id).signal(signal)
   }

@@ -7,7 +7,7 @@ import { loadConfig } from '../../src/node/config/config.ts'
 import { type Client, connect, type NewMember } from '../../src/sdk/index.ts'
 import { type LinkShape, shapedPort } from '../../test/node/libp2p/shaped-port.ts'
 import { Cluster } from './cluster.ts'
-import type { Engine, Layout, NodePlan, RelayPorts } from './engine.ts'
+import type { Engine, Layout, LayoutOptions, NodePlan, RelayPorts } from './engine.ts'
 
 type LogLine = { readonly time: string | number; readonly msg: string; readonly bytes?: number }
 
@@ -28,7 +28,8 @@ export async function startGrowing(
     initialMembers = 3,
     spares,
     link,
-  }: { readonly initialMembers?: number; readonly spares: number; readonly link?: LinkShape },
+    ...options
+  }: LayoutOptions & { readonly initialMembers?: number; readonly spares: number; readonly link?: LinkShape },
 ): Promise<GrowingCluster> {
   await using stack = new AsyncDisposableStack()
   const nodes: NodePlan[] = []
@@ -37,7 +38,7 @@ export async function startGrowing(
   const layOut = async (directory: string): Promise<Layout> => {
     root = directory
     const startRelay = link && (async (ports: RelayPorts) => void stack.use(await shapedPort(ports, link)))
-    const layout = await trivet.layOut(directory, initialMembers + spares, { startRelay })
+    const layout = await trivet.layOut(directory, initialMembers + spares, { startRelay, ...options })
     const path = join(directory, 'cluster.yml')
     const config = loadConfig(path, layout.nodes[0]?.start.environment ?? {})
     const without = layout.nodes.slice(initialMembers).flatMap(({ id }) => ['--found-without', id])

@@ -1,4 +1,4 @@
-// Reads a process's CPU time, memory and written bytes from /proc.
+// Reads a process's CPU time, memory, reads and writes from /proc.
 
 import { readdir, readFile } from 'node:fs/promises'
 
@@ -50,6 +50,15 @@ function zeroIfEnded(error: NodeJS.ErrnoException): number {
 /** The bytes that a process has caused to be written to disk, in whole pages. */
 export async function writtenBytes(pid: number): Promise<number> {
   return Number(/^write_bytes: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1])
+}
+
+/** What a process has read from files and sockets. Mapped files do not count. */
+export async function reads(pid: number): Promise<{ readonly bytes: number; readonly calls: number }> {
+  const text = await readFile(`/proc/${pid}/io`, 'utf8')
+  return {
+    bytes: Number(/^rchar: (\d+)$/m.exec(text)?.[1]),
+    calls: Number(/^syscr: (\d+)$/m.exec(text)?.[1]),
+  }
 }
 
 export async function residentMegabytes(pid: number, field?: MemoryField): Promise<number> {
