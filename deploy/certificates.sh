@@ -24,6 +24,10 @@ sign() {
     -startdate "$(TZ=UTC+1 date +%y%m%d%H%M%SZ)" "$@" 2> "$work/errors" || fail "$(cat "$work/errors")"
 }
 
+expiry_of() { openssl x509 -in "$1" -noout -enddate | cut -d= -f2; }
+
+ca_lasts_a_year() { openssl x509 -in ca.crt -noout -checkend $((365 * 86400)) > /dev/null; }
+
 keep_out_of_git() { grep -qsxF "$1" .gitignore || printf '\n%s\n' "$1" >> .gitignore; }
 
 command -v openssl > /dev/null || fail 'Making certificates needs openssl: install it.'
@@ -82,6 +86,9 @@ elif ! openssl x509 -in ca.crt -noout -text | grep -q 'Key Usage'; then
   echo 'ca.crt has no key usage, so strict clients such as Python 3.13 refuse it: give them ca-strict.crt.'
 fi
 
+ca_lasts_a_year ||
+  echo "ca.crt expires on $(expiry_of ca.crt), and clients then refuse its certificates: see \"Change to a new CA\" in docs/recovery.md."
+
 for node in "$@"; do
   id=${node%%=*} host=${node#*=}
   case $host in
@@ -93,8 +100,10 @@ for node in "$@"; do
   openssl req -new -sha256 -key "$work/tls.key" -subj "/CN=$id" -config "$work/openssl.cnf" -out "$work/request"
   { cat "$work/openssl.cnf"; echo "subjectAltName = $name"; } > "$work/node.cnf"
   sign -cert ca.crt -days 365 -extfile "$work/node.cnf" -extensions node -out "$work/tls.crt"
+  # The node's metric knows only the dates in this file.
+  ca_lasts_a_year || openssl x509 -in ca.crt >> "$work/tls.crt"
   [ "$output" != tls ] || keep_out_of_git '/tls/*/tls.key'
   mkdir -p "$output/$id"
   mv "$work/tls.key" "$work/tls.crt" "$output/$id"
-  echo "$output/$id/tls.crt is for $host, until $(openssl x509 -in "$output/$id/tls.crt" -noout -enddate | cut -d= -f2)"
+  echo "$output/$id/tls.crt is for $host, until $(expiry_of "$output/$id/tls.crt")"
 done

@@ -6,6 +6,7 @@ import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { createSecureContext } from 'node:tls'
 import { messageOf } from '../protocol/errors.ts'
+import { certificatesIn, expiryOf, issuersOf } from './certificate-chain.ts'
 
 /** The methods of a pino logger that the servers use. */
 export type Logger = {
@@ -38,9 +39,11 @@ export async function readTls(files: TlsFiles): Promise<TlsPair> {
   return { cert, key }
 }
 
-/** Returns the time at which the certificate expires, in seconds since 1970. */
+/** Returns when the certificate or an issuer in its file first expires, in seconds since 1970. */
 export function certificateExpiryOf({ cert }: TlsPair): number {
-  return Date.parse(new X509Certificate(cert).validTo) / 1000
+  const certificate = new X509Certificate(cert)
+  const issuers = issuersOf(certificate, certificatesIn(cert.toString()))
+  return Math.min(...[certificate, ...issuers].map(expiryOf)) / 1000
 }
 
 /**

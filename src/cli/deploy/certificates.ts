@@ -3,6 +3,7 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { certificatesIn, expiryOf, issuersOf } from '../../service/certificate-chain.ts'
 import { certificateNameWarning } from '../../service/listening.ts'
 import { readIfExists } from '../input.ts'
 import { shortPath } from '../shell.ts'
@@ -30,7 +31,11 @@ export type CertificateFacts = {
   readonly fitsAddress: boolean
   /** Whether its chain leads to a CA in `ca.crt`. */
   readonly isFromOwnCa: boolean
+  /** The intermediates and the CA, as far as its file or `ca.crt` has them. */
+  readonly issuers: readonly Issuer[]
 }
+
+type Issuer = { readonly name: string; readonly validTo: number; readonly isOwnCa: boolean }
 
 /** How far the certificates of `certificates.sh` reach back and ahead from their making. */
 const scriptMinutes = { back: 60, ahead: 365 * 24 * 60 }
@@ -63,7 +68,8 @@ export function describeCertificate(
   const [certificate, ...chain] = certificatesIn(text ?? '')
   if (text === undefined || certificate === undefined) return undefined
   const validFrom = Date.parse(certificate.validFrom)
-  const validTo = Date.parse(certificate.validTo)
+  const validTo = expiryOf(certificate)
+  const cas = certificatesIn(authority.cert ?? '')
   const isBackdated = Math.round((validTo - validFrom) / 60_000) === scriptMinutes.ahead + scriptMinutes.back
   return {
     text,
@@ -71,8 +77,31 @@ export function describeCertificate(
     validTo,
     madeAt: validFrom + (isBackdated ? scriptMinutes.back * 60_000 : 0),
     fitsAddress: certificateNameWarning(certificate.raw, url) === undefined,
-    isFromOwnCa: isTrusted(certificate, { chain, cas: certificatesIn(authority.cert ?? '') }),
+    isFromOwnCa: isTrusted(certificate, { chain, cas }),
+    issuers: issuersOf(certificate, [...cas, ...chain]).map((one) => describeIssuer(one, cas.includes(one))),
   }
+}
+
+function describeIssuer(issuer: X509Certificate, isOwnCa: boolean): Issuer {
+  return { name: issuer.subject?.replaceAll('\n', ', ') ?? '', validTo: expiryOf(issuer), isOwnCa }
+}
+
+/**
+ * Returns the issuers to warn of, for a certificate or for the one that `makeCertificate` would make. The
+ * operator's CA gets a year's notice, because every client needs its successor. Another issuer matters only if
+ * it expires before the certificate.
+ */
+export function expiringIssuers(
+  certificate: CertificateFacts | 'make',
+  { authority, now }: { readonly authority: Authority; readonly now: number },
+): readonly Issuer[] {
+  const inOneYear = now + scriptMinutes.ahead * 60_000
+  if (certificate !== 'make')
+    return certificate.issuers.filter(
+      ({ validTo, isOwnCa }) => validTo < (isOwnCa ? inOneYear : certificate.validTo),
+    )
+  const [signer] = certificatesIn(authority.cert ?? '')
+  return signer !== undefined && expiryOf(signer) < inOneYear ? [describeIssuer(signer, true)] : []
 }
 
 function isTrusted(
@@ -97,16 +126,6 @@ export async function makeCertificate(
     env: { CERTIFICATES_DIRECTORY: output },
   })
   return readKeyPair(join(output, id))
-}
-
-/** Empty if any of them is broken. */
-function certificatesIn(text: string): X509Certificate[] {
-  const blocks = text.match(/-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----/gs) ?? []
-  try {
-    return blocks.map((block) => new X509Certificate(block))
-  } catch {
-    return []
-  }
 }
 
 function isPair({ cert, key }: KeyPair): boolean {

@@ -2,6 +2,7 @@
 // machines have now, so after any interruption the next run plans exactly the rest.
 
 import { joinNames } from '../../protocol/diagnosis.ts'
+import { expiringIssuers } from './certificates.ts'
 import {
   type Changes,
   changesOf,
@@ -157,12 +158,33 @@ function* notesOf(all: readonly MachineChanges[], situation: Situation): Iterabl
     if (machine.reloadError !== undefined)
       yield `${id} has refused to reload its settings: ${machine.reloadError}`
     yield* backupNotes(machine, situation)
+    yield* issuerNotes({ machine, changes }, situation)
     if (certificate !== undefined || present === undefined) continue
     if (supplied !== undefined && supplied.text !== present.text)
       yield `tls/${id} is not sent, because the machine has a later certificate, or gets it from elsewhere.`
     if (expiresSoon(machine, situation))
-      yield `The certificate of ${id} expires on ${new Date(present.validTo).toISOString().slice(0, 10)}, and the key of its CA is not here: supply a new certificate.`
+      yield `The certificate of ${id} expires on ${dayOf(present.validTo)}, and the key of its CA is not here: supply a new certificate.`
   }
   if (shouldHold(situation))
     yield 'Upgrades are held, so that you can go back. trivet deploy --finish ends the hold.'
+}
+
+/** Concerns the certificate that the machine has after the steps. */
+function* issuerNotes({ machine, changes }: MachineChanges, { directory, now }: Situation): Iterable<string> {
+  const certificate =
+    changes.certificate === 'supplied'
+      ? machine.suppliedCertificate
+      : (changes.certificate ?? machine.presentCertificate)
+  if (certificate === undefined) return
+  for (const { name, validTo, isOwnCa } of expiringIssuers(certificate, {
+    authority: directory.authority,
+    now,
+  }))
+    yield isOwnCa
+      ? `The CA ${name} in ca.crt expires on ${dayOf(validTo)}, and clients then refuse its certificates: see "Change to a new CA" in docs/recovery.md.`
+      : `The issuer ${name} expires on ${dayOf(validTo)}, and clients then refuse the certificate of ${machine.id}: supply a new certificate with its chain.`
+}
+
+function dayOf(time: number): string {
+  return new Date(time).toISOString().slice(0, 10)
 }

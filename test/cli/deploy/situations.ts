@@ -36,6 +36,7 @@ export const certificate = {
   validTo: 300 * dayMs,
   fitsAddress: true,
   isFromOwnCa: true,
+  issuers: [],
 }
 export const stopped = { invocation: undefined, state: 'silent', view: undefined } as const
 export const absent = { role: 'unknown', healthy: false } as const
