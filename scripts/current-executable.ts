@@ -41,8 +41,11 @@ export function currentExecutable(): string {
 }
 
 function hashInputs(): string {
-  const sources = ['src', 'scripts']
-    .flatMap((folder) => readdirSync(join(root, folder), { recursive: true, withFileTypes: true }))
+  const sources = [
+    ...readdirSync(join(root, 'src'), { recursive: true, withFileTypes: true }),
+    // Without subfolders, because `scripts/node` holds Node and the packages that are installed globally with it.
+    ...readdirSync(join(root, 'scripts'), { withFileTypes: true }),
+  ]
     .filter((entry) => entry.isFile())
     .map((entry) => relative(root, join(entry.parentPath, entry.name)))
   const hash = createHash('sha256')

@@ -3,7 +3,7 @@
 // This is JavaScript, because it runs on the user's Node. package-lock.json must keep the binaries below this folder: if they are
 // hoisted, npm 10 deletes node_modules/.bin/node together with the packages for other machines.
 
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { copyFileSync, existsSync, linkSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
 
 const { optionalDependencies } = JSON.parse(readFileSync('package.json', 'utf8'))
 const binary = Object.keys(optionalDependencies)
@@ -11,8 +11,14 @@ const binary = Object.keys(optionalDependencies)
   .map((name) => `node_modules/${name}/bin/node`)
   .find((path) => existsSync(path))
 
-rmSync('bin', { recursive: true, force: true })
+rmSync('bin/node', { force: true })
 if (binary !== undefined) {
-  mkdirSync('bin')
-  symlinkSync(`../${binary}`, 'bin/node')
+  mkdirSync('bin', { recursive: true })
+  // No symbolic link, because npm installs global commands beside Node's real path, and users have `bin` on their PATH.
+  try {
+    linkSync(binary, 'bin/node')
+  } catch {
+    // Some file systems have no hard links. Any other cause fails the copy too.
+    copyFileSync(binary, 'bin/node')
+  }
 }

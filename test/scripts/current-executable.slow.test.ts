@@ -58,3 +58,12 @@ it('the build of the package leaves its executable for the first start', async (
   const [hash] = readdirSync(join(root, '.cache/executable'))
   expect(current()).toContain(`/${hash}/`)
 })
+
+it("the build scripts are inputs of the executable, but the clone's Node and its global packages are not", async () => {
+  const { write, current } = await checkout()
+  const first = current()
+  for (const path of ['bin/node', 'lib/node_modules/trivet/package.json']) write(`scripts/node/${path}`, '')
+  expect(current()).toBe(first)
+  write('scripts/build-dashboard.ts', '// edited')
+  expect(current()).not.toBe(first)
+})
