@@ -8,6 +8,7 @@ import { InvariantError } from '../raft/assert.ts'
 import { version } from '../runtime/version.ts'
 import { exitOnClosedPipe } from './flags.ts'
 import { warnOfRepeatedFlags } from './ignored-flags.ts'
+import { refuseLostFlags } from './lost-flags.ts'
 import { withSourceLines } from './source-lines.ts'
 
 /**
@@ -30,6 +31,7 @@ export async function runProgram(
     const program = newProgram(addCommands, reportError, (commandStatus) => {
       status = commandStatus
     })
+    refuseLostFlags(program, args)
     await program.parseAsync(args, { from: 'user' })
     return status
   } catch (error) {

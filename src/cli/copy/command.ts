@@ -102,6 +102,8 @@ function warnOfSuspiciousArguments(job: CopyJob): void {
   const { isPrefix, source, target } = job
   if (movesWholeStore(job))
     warn(`The empty prefix is the whole store: this moves every key of ${source.store}.`)
+  else if (isPrefix && source.key === '' && job.ifTargetExists === 'overwrite')
+    warn(`The empty prefix is the whole store: this copies every key of ${source.store} over its target.`)
   if (!isPrefix && target.key === '' && source.key !== '') warn('The target is the key with the empty name.')
   if (isPrefix && /[/:]$/.test(source.key) && /[\p{L}\p{N}]$/u.test(target.key))
     warn(
