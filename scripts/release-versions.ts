@@ -6,6 +6,7 @@ import { join } from 'node:path'
 /** Files that must name the version. The first match counts. */
 const required = [
   ['package-lock.json', 'version', /"version": "(.*)"/],
+  ['src/runtime/version.ts', 'version', /version: string = '(.*)'/],
   ['CHANGELOG.md', 'the first heading, "## VERSION - YYYY-MM-DD",', /^## (?:(\S+) - \d{4}-\d\d-\d\d$)?/m],
   ['deploy/helm/trivet/Chart.yaml', 'version', /^version: "?([^"\s]+)/m],
   ['deploy/helm/trivet/Chart.yaml', 'appVersion', /^appVersion: "?([^"\s]+)/m],

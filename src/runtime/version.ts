@@ -1,14 +1,7 @@
 // The version of this package, as nodes report it to each other and to users.
 
-import { readFileSync } from 'node:fs'
-
-const manifest: unknown = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'))
-
 /**
- * The version in package.json. That file is two directories up, both in a checkout (`src`) and in the package
- * (`dist`).
+ * Equals the version in package.json, which a test checks. It is not read from that file, because the `dist` of a
+ * clone keeps its code when the clone moves to another version.
  */
-export const version: string =
-  typeof manifest === 'object' && manifest !== null && 'version' in manifest
-    ? String(manifest.version)
-    : '0.0.0'
+export const version: string = '0.7.1'

@@ -5,6 +5,7 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
+import { version } from '../../runtime/version.ts'
 import { commandVersion } from '../../store/model/features.ts'
 import { readIfExists } from '../input.ts'
 import { buildDirectory, packageDirectory, runLocally } from './local.ts'
@@ -39,7 +40,7 @@ type ReleaseOptions = {
   readonly scratch: string
 }
 
-type Package = { readonly root: string; readonly dist: string; readonly commandVersion: number }
+type Package = Pick<Manifest, 'version' | 'commandVersion'> & { readonly root: string; readonly dist: string }
 
 /** The dependencies whose files the bundle needs. `scripts/build-executable.ts` says why. */
 const unbundled = [
@@ -62,7 +63,7 @@ export async function openRelease(options: ReleaseOptions): Promise<Release> {
   const { scratch } = options
   if (options.file === undefined)
     return releaseOf(
-      { root: packageDirectory(), dist: join(buildDirectory, 'dist'), commandVersion },
+      { root: packageDirectory(), dist: join(buildDirectory, 'dist'), version, commandVersion },
       options,
     )
   const file = resolve(options.file)
@@ -82,7 +83,9 @@ export async function openRelease(options: ReleaseOptions): Promise<Release> {
   const features = (await readIfExists(join(dist, 'store/model/features.js'))) ?? ''
   // The earliest releases lack that file, and count as older than all others.
   const packagedVersion = Number(/\bcommandVersion = (\d+)/.exec(features)?.[1] ?? 0)
-  return { ...(await releaseOf({ root, dist, commandVersion: packagedVersion }, options)), npmPackage: file }
+  const packageJson = JSON.parse(await readFile(join(root, 'package.json'), 'utf8'))
+  const source = { root, dist, version: String(packageJson.version), commandVersion: packagedVersion }
+  return { ...(await releaseOf(source, options)), npmPackage: file }
 }
 
 function builtRelease(manifest: Manifest, file: string): Release {
@@ -98,7 +101,7 @@ function builtRelease(manifest: Manifest, file: string): Release {
 async function releaseOf(source: Package, { node, scratch }: ReleaseOptions): Promise<Release> {
   const packageJson = await readFile(join(source.root, 'package.json'), 'utf8')
   const versions = {
-    version: String(JSON.parse(packageJson).version),
+    version: source.version,
     commandVersion: source.commandVersion,
     node: nodeName(node),
   }

@@ -12,6 +12,7 @@ const agreeing = {
     ',',
     ',\n',
   ),
+  'src/runtime/version.ts': "export const version: string = '1.2.3'",
   'CHANGELOG.md': '# Changelog\n\n## 1.2.3 - 2030-01-02\n\n## 1.2.2 - 2030-01-01\n',
   'deploy/helm/trivet/Chart.yaml': 'apiVersion: v2\nversion: 1.2.3\nappVersion: "1.2.3"\n',
   'deploy/kubernetes/kustomization.yaml': 'images: [{ newTag: "1.2.3" }]',
@@ -33,6 +34,7 @@ it('the release check passes if all files have the same version', async () => {
 
 it.each([
   ['package-lock.json', '{ "version": "1.2.2" }'],
+  ['src/runtime/version.ts', "export const version: string = '1.2.2'"],
   ['CHANGELOG.md', '## Unreleased\n\n## 1.2.3 - 2030-01-02\n'],
   ['CHANGELOG.md', '## 1.2.3 - unreleased\n'],
   ['deploy/helm/trivet/Chart.yaml', 'version: 1.2.2\nappVersion: "1.2.3"\n'],
