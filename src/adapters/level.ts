@@ -14,6 +14,9 @@ export type TrivetLevelOptions<K, V> = {
   readonly valueEncoding?: AbstractIteratorOptions<K, V>['valueEncoding']
 }
 
+/** Node's stack holds about 125,000 arguments of a call. */
+const maxArguments = 20_000
+
 type Bytes = Uint8Array
 
 type LevelRange = {
@@ -112,10 +115,10 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
         ? op.set(this.#storeName, key, change.value)
         : op.delete(this.#storeName, key)
     })
-    await this.#client
-      .transaction()
-      .onSuccess(...operations)
-      .commit()
+    // In parts, so that a huge batch gets the transaction's error instead of a stack overflow.
+    let transaction = this.#client.transaction().onSuccess(...operations.splice(0, maxArguments))
+    while (operations.length > 0) transaction = transaction.onSuccess(...operations.splice(0, maxArguments))
+    await transaction.commit()
   }
 
   protected async _clear(range: LevelRange): Promise<void> {

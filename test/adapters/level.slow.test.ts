@@ -25,6 +25,13 @@ describe('TrivetLevel passes the conformance suite of abstract-level', () => {
 })
 
 describe('a Level database in a store', () => {
+  it("refuses a batch with more changes than a call takes arguments, with the transaction's error", async () => {
+    await using database = new TrivetLevel({ client })
+    await expect(database.batch(Array(150_000).fill({ type: 'del', key: 'a' }))).rejects.toThrow(
+      'A transaction must have at most',
+    )
+  })
+
   it('a TrivetLevel instance reads the keys that another instance has written to the same store', async () => {
     await using one = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await using other = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })

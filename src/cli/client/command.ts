@@ -89,7 +89,9 @@ export function formatTable(
   rows: readonly (readonly (string | number | undefined)[])[],
 ): string {
   const lines = [titles, ...rows.map((row) => row.map((cell) => oneLine(String(cell ?? '-'))))]
-  const widths = titles.map((_, column) => Math.max(...lines.map((line) => line[column]?.length ?? 0)))
+  const widths = titles.map((_, column) =>
+    lines.reduce((width, line) => Math.max(width, line[column]?.length ?? 0), 0),
+  )
   return lines
     .map((line) =>
       line

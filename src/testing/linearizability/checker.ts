@@ -51,7 +51,7 @@ export function checkLinearizability<S, O, R>(
     const searchResult = searchWithin(model, group, budget, stepLimit)
     if (searchResult.type === 'undecided') {
       if (stepLimit < maxSteps) attempts.push({ group, stepLimit: maxSteps })
-      else undecidedKeys.push(...keysOf(model, group))
+      else for (const key of keysOf(model, group)) undecidedKeys.push(key)
     }
     if (searchResult.type !== 'none') continue
     const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.lastRelevantStartTime), {
@@ -183,7 +183,10 @@ function renderViolation<S, O, R>(
   const shownCalls = [...minimalCalls, ...observedWrites].sort(
     (left, right) => left.invokedAt - right.invokedAt,
   )
-  const originWidth = Math.max(...shownCalls.map(({ originText }) => originText?.length ?? 0))
+  const originWidth = shownCalls.reduce(
+    (width, { originText }) => Math.max(width, originText?.length ?? 0),
+    0,
+  )
   const renderedLines = shownCalls.map((call) => {
     const linePrefix = minimalCalls.includes(call) ? '  ' : ' ('
     const text = model.describe(call.operation, call.result)

@@ -221,7 +221,11 @@ function violationCallTable({ callNumbers = [] }: Violation, calls: ReadonlyMap<
     .toSorted((a, b) => a.invokedAt - b.invokedAt)
   const [firstCall] = sortedCalls
   if (firstCall === undefined) return ''
-  const axisEnd = Math.max(...sortedCalls.map(({ returnedAt, invokedAt }) => returnedAt ?? invokedAt)) + 1
+  const axisEnd =
+    sortedCalls.reduce(
+      (end, { returnedAt, invokedAt }) => Math.max(end, returnedAt ?? invokedAt),
+      firstCall.invokedAt,
+    ) + 1
   const percentOf = (time: number) => (100 * (time - firstCall.invokedAt)) / (axisEnd - firstCall.invokedAt)
   const rows = sortedCalls.map((call) => {
     const endTime = call.result === undefined ? axisEnd : (call.returnedAt ?? axisEnd)
