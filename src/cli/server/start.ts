@@ -76,7 +76,7 @@ export async function start(options: StartOptions): Promise<number> {
   })
   const settings: NodeSettings = {
     ...configuredSettings.settings,
-    host: launchRecord.host,
+    host: { ...launchRecord.host, healCommand: process.env['TRIVET_HEAL_COMMAND'] },
     newKeys: () => newKeys,
     redis: redis === undefined ? undefined : hostAndPortText(clientAddressOf(ownNode.http, redis)),
   }
@@ -111,7 +111,7 @@ export async function start(options: StartOptions): Promise<number> {
         restored: options.restored,
         ...loggerAndFatalHandler,
       })
-      await warnOfLogins(config, loggerAndFatalHandler.logger)
+      await warnOfGrants(config, loggerAndFatalHandler.logger)
       const reload = async (): Promise<void> => {
         const currentConfig = canReload ? loadConfig(options.config, process.env) : config
         newKeys = currentConfig.newKeys
@@ -121,7 +121,7 @@ export async function start(options: StartOptions): Promise<number> {
         for (const warning of reloadWarnings(ownNode.id, { started: config, current: currentConfig }))
           loggerAndFatalHandler.logger.warn(warning)
         await setLogins(currentConfig.logins)
-        await warnOfLogins(currentConfig, loggerAndFatalHandler.logger)
+        await warnOfGrants(currentConfig, loggerAndFatalHandler.logger)
         if (config.tls !== undefined) await reloadTls()
       }
       return { ...runningNode, reload }
@@ -129,8 +129,8 @@ export async function start(options: StartOptions): Promise<number> {
   })
 }
 
-async function warnOfLogins({ logins }: ClusterConfig, logger: Logger): Promise<void> {
-  for (const warning of await warningsAboutLoginRules(logins)) logger.warn(warning)
+async function warnOfGrants({ logins, warnings = [] }: ClusterConfig, logger: Logger): Promise<void> {
+  for (const warning of [...warnings, ...(await warningsAboutLoginRules(logins))]) logger.warn(warning)
 }
 
 function logLevelOf({ logLevel: flag }: StartOptions, { log }: ClusterConfig): LogLevel {

@@ -272,6 +272,11 @@ export function readGrant(reader: ConfigReader, field: ConfigValue): Grant | und
   const access = reader.isPresent(fields.access) ? reader.text(fields.access, accessRule) : 'read-write'
   const prefix = reader.isPresent(fields.prefix) ? reader.text(fields.prefix, prefixRule) : undefined
   if (store === undefined || access === undefined) return undefined
+  if (prefix === '' || (fields.prefix.node !== undefined && !reader.isPresent(fields.prefix)))
+    reader.addWarning(
+      fields.prefix,
+      `the empty prefix grants every key of ${store}; if you mean that, leave it out`,
+    )
   const grant = { store, access: access === 'read' ? 'read' : 'read-write' } as const
   return prefix === undefined ? grant : { ...grant, prefix }
 }

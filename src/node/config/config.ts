@@ -53,6 +53,8 @@ export type ClusterConfig = {
    * operator must change them before a downgrade.
    */
   readonly newKeys: readonly string[]
+  /** Values that are valid, but probably not meant. Absent if there are none. */
+  readonly warnings?: readonly string[]
   readonly limits: {
     readonly keyBytes: number
     readonly valueBytes: number
@@ -226,6 +228,7 @@ function readConfig(reader: ConfigReader, surroundings: Surroundings): ClusterCo
     threads: reader.integer(fields.threads, { min: 0, max: maxThreads }),
     foundingErrors: reader.bootstrapErrors,
     newKeys: reader.keysUnknownToPreviousRelease,
+    ...(reader.warnings.length > 0 && { warnings: reader.warnings }),
   }
   return cluster === undefined ? undefined : { path, cluster, nodes, tls, http, limits, stores, ...config }
 }

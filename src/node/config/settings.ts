@@ -31,6 +31,8 @@ export type HostEnvironment = {
   readonly type: 'shell' | 'systemd' | 'kubernetes'
   /** The data directory of each node by its id, if the configuration file determines the directories. */
   readonly directories?: Readonly<Record<string, string>> | undefined
+  /** Under `trivet dev`, the command that starts its stopped nodes and ends its other faults. */
+  readonly healCommand?: string | undefined
 }
 
 /** The settings with which one node starts. */

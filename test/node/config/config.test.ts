@@ -615,3 +615,14 @@ describe('a file with invisible characters', () => {
     },
   )
 })
+
+test.each([
+  [`prefix: \${CUSTOMER}`, true],
+  ['prefix:', true],
+  ['prefix: a/', false],
+  ['access: read', false],
+])('warns only if an empty prefix grants the whole store: %s', (line, warns) => {
+  const tokens = `tokens:\n- name: ann\n  secret: ${secret}\n  stores:\n  - store: default\n    ${line}\n`
+  const warning = expect.stringMatching(/prefix: the empty prefix grants every key of default.*cluster.yml:9/)
+  expect(load(minimalConfig(tokens), { CUSTOMER: '' }).warnings).toEqual(warns ? [warning] : undefined)
+})
