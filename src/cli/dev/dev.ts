@@ -1,7 +1,7 @@
 // `trivet dev`: runs a whole cluster on this machine with one command, as real processes, until Ctrl-C.
 
 import { existsSync } from 'node:fs'
-import { basename } from 'node:path'
+import { basename, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { styleText } from 'node:util'
 import { checkFileSystem } from '../../node/storage/file-system.ts'
@@ -142,6 +142,12 @@ class DevCluster {
       `Starting ${ids} under ${this.#options.data}; each logs to node.log in its directory there.`,
       'stdout',
     )
+    const { configPath } = this.#files
+    const ignoresOtherFile = existsSync('cluster.yml') && resolve('cluster.yml') !== resolve(configPath)
+    printLine(
+      `The configuration is ${configPath}${ignoresOtherFile ? '; ./cluster.yml is not read' : ''}.`,
+      'stdout',
+    )
     for (const supervised of this.#nodes) this.#startNode(supervised)
     let status = 0
     try {
@@ -192,7 +198,10 @@ class DevCluster {
       configPath: this.#files.configPath,
       threads: this.#threadCount,
       redis: this.#redisAddressOf(node),
-      environment: environmentOf(this.#plan, node, this.#options.host, this.#secret),
+      environment: {
+        ...environmentOf(this.#plan, node, this.#options.host, this.#secret),
+        TRIVET_HEAL_COMMAND: this.#faultCommand('heal'),
+      },
       printLine: (line, streamName) => {
         if (streamName === 'stderr') supervised.lastStderrLine = line
         // Hide a node's routine lines while the cluster starts or stops, because `trivet dev` reports these

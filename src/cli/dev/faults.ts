@@ -65,8 +65,8 @@ export class ManualFaults {
       request.type === 'heal' ? undefined : { ...request, victim: await this.#find(request.target) }
     if (this.#supervisor.isStopping()) return
     const startedAt = performance.now()
-    yield await (fault === undefined ? this.#heal() : this.#inject(fault.type, fault.victim))
-    const { leader } = await this.#waitForReaction()
+    if (fault !== undefined) yield await this.#inject(fault.type, fault.victim)
+    const { leader } = fault === undefined ? yield* this.#heal() : await this.#waitForReaction()
     const after = `Settled after ${((performance.now() - startedAt) / 1000).toFixed(1)} s`
     const { nodes } = this.#supervisor
     const faults = nodes
@@ -129,7 +129,7 @@ export class ManualFaults {
     }
   }
 
-  async #heal(): Promise<string> {
+  async *#heal(): AsyncGenerator<string, Reaction> {
     const victims = this.#supervisor.nodes.filter((one) => this.#faultOf(one) !== undefined)
     for (const victim of victims) {
       const { process } = victim
@@ -141,9 +141,13 @@ export class ManualFaults {
         process.pause(false)
       }
     }
-    return victims.length === 0
-      ? 'There is nothing to heal.'
-      : `Healed ${victims.map(({ node }) => node.id).join(', ')}.`
+    const ids = victims.map(({ node }) => node.id).join(', ')
+    const sentence = (verb: string) => (ids === '' ? 'There is nothing to heal.' : `${verb} ${ids}.`)
+    const reaction = await this.#waitForReaction().catch((cause: unknown) => {
+      throw new Error(`${sentence('Tried to heal')} ${messageOf(cause)}`, { cause })
+    })
+    yield sentence('Healed')
+    return reaction
   }
 
   #start(supervised: SupervisedNode): void {

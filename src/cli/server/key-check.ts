@@ -37,7 +37,7 @@ export async function checkKey(data: string): Promise<KeyCheck> {
 
 /** Rejects with a message for the operator unless the node can start with the key in `data`. */
 export async function requireOwnKey(
-  { id, peer, firstSeed }: NodeConfig,
+  { id, http, p2p, peer, firstSeed }: NodeConfig,
   { data, configPath }: { readonly data: string; readonly configPath: string },
 ): Promise<void> {
   const { keyPeer, dataPeer, loss } = await checkKey(data)
@@ -56,7 +56,8 @@ export async function requireOwnKey(
   if (keyPeer === undefined) {
     throw new Error(
       `There is no peer key in ${data}, but ${configPath} names ${peer} as the peer of ${id}: put its data directory ` +
-        `back, or make a key with "trivet keygen --data ${data}" and put the peer id it prints into the file of every node.`,
+        `back, or make a key with "trivet keygen --data ${shellWord(data)}", put the peer id it prints into the file of every node, ` +
+        `and, if the cluster already exists, start the node and run "trivet member replace ${id} --http ${shellWord(http)} --p2p ${p2p} --peer PEER_ID".`,
     )
   }
   const afterRecovery = ` If trivet recover has made this key, put its peer id into ${configPath}.`

@@ -54,6 +54,12 @@ export function startSteps(
 
 /** Returns the steps for members that this node cannot reach, which may be stopped or cut off. */
 export function startOrReconnectSteps(host: HostEnvironment, nodes: readonly NodeFacts[]): HarmlessStep[] {
+  if (host.healCommand !== undefined)
+    return stepsGroupedByCommand('start', nodes, {
+      text: (names) =>
+        `Bring ${names} back with this command. If trivet dev does not run a node, start that node by hand.`,
+      command: () => host.healCommand,
+    })
   return startSteps(
     host,
     nodes,

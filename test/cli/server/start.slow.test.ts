@@ -89,7 +89,10 @@ describe('a start is refused before anything is changed', () => {
 
   it('refuses to start when the data directory has no key, or the key of another node', async () => {
     const at = await setUpNode()
-    expectRefusal(await start(at, '--data', 'empty'), /^There is no peer key in empty, but cluster.yml names/)
+    expectRefusal(
+      await start(at, '--data', 'empty'),
+      /^There is no peer key in empty, but cluster.yml names.*trivet member replace n1/,
+    )
     expect(await readdir(at.directory)).not.toContain('empty')
     await loadPeerKey(join(at.directory, 'n2'))
     expectRefusal(await start(at, '--data', 'n2'), /Is this the data directory of another node\?$/m)

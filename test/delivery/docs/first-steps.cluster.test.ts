@@ -6,6 +6,9 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { sendFault } from '../../../src/cli/dev/fault-channel.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { trivet } from '../../support/cli-process.ts'
 import { DevProcess } from '../../support/dev-process.ts'
 import { promised } from '../../support/doc-examples.ts'
 import { type Block, blocksOf, examplesFor, isRunnable, textOf } from '../../support/manual-blocks.ts'
@@ -104,4 +107,22 @@ it('the commands in docs/getting-started.md print the output that the page shows
   for (const [index, { text, prints }] of steps.entries()) {
     if (prints !== undefined) expect(masked(outputs[index] ?? ''), text).toBe(masked(prints))
   }
+})
+
+it('the start names the configuration that it uses, and the one that it ignores', () => {
+  expect(dev.output).toContain(`The configuration is ${clone}/data/cluster.yml; ./cluster.yml is not read.`)
+})
+
+it('trivet status advises a heal for a killed node, and a heal that fails does not claim success', async () => {
+  const data = join(clone, 'data')
+  await sendFault(data, 'kill n3')
+  await eventually(
+    async () =>
+      expect(String((await trivet(['status'], { cwd: clone })).stdout)).toContain(
+        `fault heal --data ${data}`,
+      ),
+    { seconds: 60 },
+  )
+  await rm(join(data, 'n3'), { recursive: true })
+  await expect(sendFault(data, 'heal')).rejects.toThrow(/^Tried to heal n3\. But n3 has ended\./)
 })
