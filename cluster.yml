@@ -1,3 +1,5 @@
+# An example. `npm start` reads data/cluster.yml instead; see "Run the example file" in docs/configuration.md.
+#
 # One file for all nodes of a deployment; each starts with `trivet start --config cluster.yml --node n1`.
 # `trivet init n1=host1 n2=host2 n3=host3` makes one with the keys that belong to it; `trivet keygen --data DIR` makes a single key and prints
 # its peer id. Every value may be "${ENV}".

@@ -41,6 +41,10 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   ],
   'test/api/rest-examples.test.ts': [{ page: 'docs/rest.md' }],
   'test/api/schemas/python-client.slow.test.ts': [{ page: 'docs/recipes.md', headings: ['Python'] }],
+  'test/delivery/docs/other-clusters.full.cluster.test.ts': [
+    { page: 'docs/getting-started.md', headings: ['Run five nodes'] },
+    { page: 'docs/configuration.md', headings: ['Run the example file'] },
+  ],
   'test/delivery/docs/first-steps.cluster.test.ts': [
     { page: 'README.md' },
     { page: 'docs/getting-started.md' },
