@@ -53,7 +53,7 @@ export function bytesInFile(key: Uint8Array, { size }: ValueLocation): number {
 export function* groupRows<Row extends Omit<ValueFileRow, 'firstBytes'>>(
   rows: readonly Row[],
   maxBytes: number,
-  maxRows = rows.length,
+  maxRows: number,
 ): Generator<readonly Row[]> {
   const group: Row[] = []
   let bytes = 0

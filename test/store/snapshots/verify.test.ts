@@ -6,6 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
+import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import { verifyCheckpoint, verifyThroughLevelDb } from '../../../src/store/snapshots/verify.ts'
 import { batch, bootstrapRecord, entry, set, TestStates } from '../../support/state-fixtures.ts'
 
@@ -50,6 +51,24 @@ it('names the corrupt row when the verification fails', async () => {
   const verified = verifyCheckpoint({ checkpoint, clock: realClock }, {})
   await expect(verified).rejects.toThrow(/the row [0-9a-f]+ fails its checksum/)
   await checkpoint.close()
+})
+
+it("finds a state intact if only a value file's copy of a key is corrupt", async () => {
+  await using testStates = new TestStates()
+  const { directory, state } = await filled(testStates)
+  const intact = await state.verifyRows()
+  const key = recordKey(1, Buffer.from('key-150'))
+  let flips = 0
+  for (const name of (await readdir(directory)).filter((file) => file.endsWith('.values'))) {
+    await using file = await open(join(directory, name), 'r+')
+    const position = (await file.readFile()).indexOf(key)
+    for (const at of position < 0 ? [] : [key.length - 1, 0]) {
+      await file.write(Buffer.of(key.readUInt8(at) ^ 0x80), 0, 1, position + at)
+      expect(await state.verifyRows()).toEqual(intact)
+      flips += 1
+    }
+  }
+  expect(flips).toBe(2)
 })
 
 it('stops verifying when the state closes, without reporting corruption', async () => {
