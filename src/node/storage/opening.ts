@@ -180,7 +180,7 @@ export class StorageOpener {
         wasLeftOpen: uncleanStops.wasLeftOpen,
         minAppliedIndex: base.index,
       })
-      if (state.type === 'intact') return state
+      if (state.type === 'intact' || state.hasLostValue) return state
     }
     const state = await recheckState({ ...this.#options, base })
     if (quarantineRecord !== undefined && state.type === 'intact') {

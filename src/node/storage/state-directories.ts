@@ -14,6 +14,7 @@ import { decodeMeta, type Meta } from '../../store/rows/rows.ts'
 import type { VerifyOptions } from '../../store/snapshots/verify.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { removeUnfinishedFiles } from '../../store/values/unfinished-files.ts'
+import { CorruptValueError } from '../../store/values/value-level.ts'
 import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { DataDirectory } from './data-directory.ts'
 import {
@@ -52,7 +53,14 @@ type OpenOptions = {
 
 /** The result of opening a state. */
 export type StateOpenResult =
-  IntactState | { readonly type: 'corrupt'; readonly name: string; readonly why: string }
+  | IntactState
+  | {
+      readonly type: 'corrupt'
+      readonly name: string
+      readonly why: string
+      /** Verified tables point to a corrupt value. So no further check can find all rows of the digest. */
+      readonly hasLostValue?: true
+    }
 
 export class StateDirectories {
   readonly #options: StateDirectoriesOptions
@@ -173,7 +181,8 @@ export class StateDirectories {
     } catch (error) {
       await machine?.close()
       if (!(error instanceof StateCorruptError)) throw error
-      return { type: 'corrupt', name, why: error.message }
+      const hasLostValue = error instanceof CorruptValueError && this.verification(name).type === 'verified'
+      return { type: 'corrupt', name, why: error.message, ...(hasLostValue && { hasLostValue }) }
     }
   }
 

@@ -118,6 +118,9 @@ class PointerRow {
   }
 }
 
+/** A row that a key needs has failed its checksum in two reads of its value file. */
+export class CorruptValueError extends StateCorruptError {}
+
 export class ValueLevel extends ValueRows implements StateLevel {
   readonly #options: ValueLevelOptions
   readonly #database: StateLevel
@@ -268,9 +271,22 @@ export class ValueLevel extends ValueRows implements StateLevel {
     if (this.#files.corruptFiles.size === 0) return
     for await (const page of searchPointers(this.#database, this.#files.corruptFiles)) {
       for (const { key } of page) {
-        const row = !isReplacedRecordKey(key) ? await this.lock.read(() => this.get(key)) : undefined
-        if (row !== undefined) this.#checkRow(key, row)
+        if (isReplacedRecordKey(key) || (await this.#findChecksumError(key)) === undefined) continue
+        const error = await this.#findChecksumError(key)
+        if (error !== undefined) throw new CorruptValueError(error.message)
       }
+    }
+  }
+
+  /** Reads a row. Rejects if it cannot be read at all. */
+  async #findChecksumError(key: Uint8Array): Promise<StateCorruptError | undefined> {
+    const row = await this.lock.read(() => this.get(key))
+    try {
+      if (row !== undefined) this.#checkRow(key, row)
+      return undefined
+    } catch (error) {
+      if (error instanceof StateCorruptError) return error
+      throw error
     }
   }
 
