@@ -174,10 +174,21 @@ export const MemberReport = Type.Object(
 
 export type MemberReport = Type.Static<typeof MemberReport>
 
+/** How far a node is with work that grows with its data. */
+const Progress = Type.Object({
+  /** `opening`, `verifying` or `snapshot`. Later releases may have other steps. */
+  step: Type.String(),
+  /** The bytes read since the start, or the received and then verified bytes of the snapshot. */
+  bytes: Count,
+})
+
+export type Progress = Type.Static<typeof Progress>
+
 /** The fields that a failed `/readyz` adds to its problem document. */
 export const NotReadyDetails = Type.Object({
   findings: Type.Optional(Type.Array(Finding)),
   member: Type.Optional(MemberReport),
+  progress: Type.Optional(Progress),
 })
 
 export type NotReadyDetails = Type.Static<typeof NotReadyDetails>

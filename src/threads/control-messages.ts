@@ -36,7 +36,7 @@ export type ThreadOptions = {
 
 export type ClientThreadMethods = {
   /** Starts the HTTP server, and returns its port. */
-  listen(address: Address): Promise<number>
+  listen(address: Address & { readonly reusePort?: true }): Promise<number>
   /** Starts the Redis server. */
   listenRedis(address: Address): Promise<void>
   /**

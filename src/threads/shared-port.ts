@@ -11,6 +11,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 export type Address = { readonly host: string; readonly port: number }
 
+/** Calls `listen`, with `reusePort` if another socket of this node has the port until that call has ended. */
+export type TakeOverPort = <Result>(
+  listen: (options: { readonly reusePort: boolean }) => Promise<Result>,
+) => Promise<Result>
+
 const lockTimeoutMs = 10_000
 
 /** Calls `listen` if this address is free. Otherwise rejects with a message for operators. */

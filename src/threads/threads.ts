@@ -18,7 +18,7 @@ import type {
 } from './control-messages.ts'
 import { ControlPort } from './control-port.ts'
 import { NodeHost } from './node-host.ts'
-import { type Address, claimPort } from './shared-port.ts'
+import { type Address, claimPort, type TakeOverPort } from './shared-port.ts'
 import type { ThreadMetrics } from './thread-metrics.ts'
 
 /** The worker's entry file. It has this file's extension, so it works from the sources and from a build. */
@@ -123,10 +123,10 @@ export class ClientThreads {
    * Starts listening on all threads, and with `redisAddress` also for Redis clients. Port 0 picks a free port. If an
    * address is not available, it rejects with a one-sentence message for operators.
    */
-  async listen({ host, port }: Address, redisAddress?: Address): Promise<void> {
+  async listen({ host, port }: Address, redisAddress?: Address, takeOverPort?: TakeOverPort): Promise<void> {
     this.#redisAddress = redisAddress
     try {
-      const address = { host, port: await this.#listenOn(this.#startThread(0), { host, port }) }
+      const address = { host, port: await this.#listenOn(this.#startThread(0), { host, port }, takeOverPort) }
       this.#address = address
       const otherThreads = Array.from({ length: this.#options.threadCount - 1 }, (_, at) =>
         this.#startThread(at + 1),
@@ -182,7 +182,11 @@ export class ClientThreads {
   }
 
   /** Makes a thread listen for HTTP and Redis, and returns the HTTP port. */
-  async #listenOn(thread: ClientThread, address: Address): Promise<number> {
+  async #listenOn(
+    thread: ClientThread,
+    address: Address,
+    takeOverPort: TakeOverPort = (listen) => listen({ reusePort: false }),
+  ): Promise<number> {
     // Wait until the thread has loaded its code. Any call does that, because the thread answers only
     // afterwards. `claimPort` below takes a lock that other nodes wait for, and should not hold it during the
     // loading.
@@ -191,7 +195,11 @@ export class ClientThreads {
     const mustClaimPort =
       this.#options.threadCount > 1 && !this.#threads.some(({ isListening }) => isListening)
     const claimPortIfNeeded: typeof claimPort = mustClaimPort ? claimPort : (_, listen) => listen()
-    const port = await claimPortIfNeeded(address, () => thread.controlPort.call('listen', address))
+    const port = await takeOverPort(({ reusePort }) =>
+      reusePort
+        ? thread.controlPort.call('listen', { ...address, reusePort })
+        : claimPortIfNeeded(address, () => thread.controlPort.call('listen', address)),
+    )
     const redisAddress = this.#redisAddress
     if (redisAddress !== undefined)
       await claimPortIfNeeded(redisAddress, () => thread.controlPort.call('listenRedis', redisAddress))

@@ -59,7 +59,7 @@ flushCompileCache()
 let redis: RedisServer | undefined
 methodsReady.resolve({
   listen: async (address) => {
-    await api.listen({ ...address, reusePort: options.threadCount > 1 })
+    await api.listen({ reusePort: options.threadCount > 1, ...address })
     return api.address.port
   },
   listenRedis: async (address) => {

@@ -165,6 +165,8 @@ async function probeOtherNodes(
   for (const { id, http } of otherNodes) {
     const answer = await probeByAddress.get(http)
     if (answer === undefined || readinessByNode.get(id)?.isReady) continue
+    // A node that is opening its data cannot report it yet. Like a node that is down, it may have the latest.
+    if (answer.progress?.step === 'opening') continue
     readinessByNode.set(id, { isReady: answer.isReady, report: answer.member })
   }
   return readinessByNode

@@ -1,6 +1,7 @@
 // Runs a node as a process: claims its data directory, opens its log, handles signals, and shuts it down in
 // order.
 
+import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 
@@ -24,6 +25,12 @@ export type RunningNode = {
   readonly reload: () => Promise<void>
 }
 
+/** Awaits work that may be long and survives a crash. A request to stop ends the process meanwhile. */
+export type Interruptibly = <Result>(work: Promise<Result>) => Promise<Result>
+
+/** After a request to stop, a start gets this many milliseconds to finish, so that it can stop in order. */
+const startGraceMs = 2000
+
 export type ServiceOptions = {
   readonly id: string
   readonly data: string
@@ -41,6 +48,7 @@ export type ServiceOptions = {
   readonly startNode: (parts: {
     readonly logger: Logger
     readonly onFatal: (error: Error) => void
+    readonly interruptibly: Interruptibly
   }) => Promise<RunningNode>
 }
 
@@ -75,7 +83,16 @@ export async function runService(options: ServiceOptions): Promise<number> {
       process.stderr.write(`${error.message}\n`)
       process.exit(1)
     }
-    const runningNode = await startOrLogFailure(logger, () => startNode({ logger, onFatal }))
+    const interruptibly: Interruptibly = async (work) => {
+      const overdueStop = stopRequest.then((reason) => sleep(startGraceMs, reason, { ref: false }))
+      const reason = await Promise.race([work.then(() => undefined), overdueStop])
+      if (reason === undefined) return work
+      logger.info(`stopped during the start, because of ${reason}`)
+      // The work may still write, so the directory stays locked until the process has ended.
+      rmSync(nodePidPath(data), { force: true })
+      process.exit(0)
+    }
+    const runningNode = await startOrLogFailure(logger, () => startNode({ logger, onFatal, interruptibly }))
     nodeStarted.resolve(runningNode)
     const stopReason = await stopRequest
     logger.info(`stopping, because of ${stopReason}`)

@@ -22,6 +22,13 @@ const { O_CREAT, O_DIRECT, O_DSYNC, O_EXCL, O_RDONLY, O_RDWR } = fs.constants
  */
 const noHardLinkCodes = ['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EMLINK', 'EXDEV']
 
+let totalBytesRead = 0
+
+/** The bytes that `DiskFile.read` has returned on this thread. They measure the progress of a start. */
+export function diskBytesRead(): number {
+  return totalBytesRead
+}
+
 /** The file system of this machine. */
 export const realDisk: Disk = {
   list: (directory) => retryUntilDescriptorFree<string[]>((done) => fs.readdir(directory, done)),
@@ -107,6 +114,7 @@ class RealFile implements DiskFile {
         fs.read(this.#fd, into, filledBytes, into.length - filledBytes, position + filledBytes, done),
       )
       filledBytes += bytesRead
+      totalBytesRead += bytesRead
       // A direct read is short only at the end of the file. A further direct read would fail, because it
       // cannot start within a sector.
       if (bytesRead === 0 || this.#isDirect) break
