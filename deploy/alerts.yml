@@ -81,7 +81,7 @@ groups:
         labels: { severity: warning }
         annotations:
           {
-            summary: "The certificate of {{ $labels.instance }} expires in {{ humanizeDuration $value }}: renew it.",
+            summary: "The certificate of {{ $labels.instance }}, or its issuer, expires in {{ humanizeDuration $value }}: renew it.",
           }
       - alert: TrivetTokenExpires
         # After an hour, so that tokens for a single job raise no alert.
@@ -97,6 +97,15 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations: { summary: "The clock of {{ $labels.instance }} is wrong: look at its NTP." }
+      - alert: TrivetTimeAhead
+        # The least offset, because a node that is cut off may judge by its own wrong clock.
+        expr: min by (job) (trivet_time_offset_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          {
+            summary: "The cluster's time is {{ humanizeDuration $value }} ahead, so keys can expire early: if the clocks are right, wait ten times as long, or restore a backup into a new cluster.",
+          }
       - alert: TrivetQuotaNearlyFull
         expr: max by (job, store, quota) (trivet_quota_usage_ratio) > 0.9
         for: 5m

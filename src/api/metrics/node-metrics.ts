@@ -253,7 +253,7 @@ function serverMetrics(
     gauge('trivet_queue_bound', 'The limit of each queue', seriesPerQueue('bound')),
     gauge(
       'trivet_tls_certificate_expiry_timestamp_seconds',
-      'When the certificate that clients see expires, in seconds since 1970',
+      'When the certificate that clients see, or an issuer in its file, expires, in seconds since 1970',
       certificateExpiryEpochSeconds,
     ),
     gauge('trivet_http_connections', 'Clients that are connected', connectionCount),
