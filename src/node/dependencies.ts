@@ -26,6 +26,8 @@ export type NodeDependencies = Omit<StorageOptions, 'directory' | 'self' | 'onNo
    * How many bytes of the Raft log are kept for members that lag. The default is in `repair/compaction.ts`.
    */
   readonly keptLogBytes?: number | undefined
+  /** The usual limit of the log that is kept for members. The default is in `repair/compaction.ts`. */
+  readonly maxLogBytes?: number | undefined
   readonly logger: Logger
   /** Called once if the node cannot continue. The process must exit and print this error's message. */
   readonly onFatal: (error: Error) => void

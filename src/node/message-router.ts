@@ -150,6 +150,7 @@ export class MessageRouter {
     const lastApplied = machine?.lastApplied ?? 0
     const { isGone } = this.#deps.deletionDetector
     const links = speedMonitor.linkReport
+    const snapshot = supervisor.snapshotReport
     const lastAnswered = replica.raft.log.appliedIndex
     return {
       type: 'status',
@@ -185,6 +186,7 @@ export class MessageRouter {
       load: load.loads,
       disk: speedMonitor.diskReport,
       ...(!isGone && { links }),
+      ...(snapshot && { snapshot }),
       // Send the leader only if its name is known, because the schema of this field accepts a name but no
       // peer id. The name may be unknown while a leader removes itself from the cluster.
       ...(leader !== undefined && isName(leader) ? { leader } : {}),

@@ -44,6 +44,8 @@ export type DiskReport = NonNullable<StatusMessage['disk']>
 
 export type LinkReport = NonNullable<StatusMessage['links']>
 
+export type SnapshotReport = NonNullable<StatusMessage['snapshot']>
+
 export type PeerRequest = Replaced<
   Static<typeof requestShape>,
   { founding: EncodedBootstrapRecord; wish: EncodedChange }

@@ -33,7 +33,10 @@ export type SimulatedClusterOptions = {
   /** With `false`, syncs of log and state succeed without making anything durable. */
   readonly syncs?: boolean
   /** The node's limits: the segment size and retained size of its log, and the size limits of apply. */
-  readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keptLogBytes' | 'checkFiles' | 'sizes'>
+  readonly parts?: Pick<
+    NodeDependencies,
+    'segmentBytes' | 'keptLogBytes' | 'maxLogBytes' | 'checkFiles' | 'sizes'
+  >
   readonly onLog?: (id: string, message: string) => void
   /** Overrides parts of the default bootstrap settings. */
   readonly bootstrapRecord?: Partial<

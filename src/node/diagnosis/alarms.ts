@@ -12,6 +12,9 @@ type AlarmRule = Pick<SafeFinding, 'problem' | 'dataAtRisk'> & {
   readonly lastResort?: { readonly condition: string; readonly advice: string }
 }
 
+/** The alarm of a member that cannot catch up or repair itself, because a snapshot does not fit. */
+export const noRoomAlarm = /^its disk has .*, but a snapshot /
+
 /** The first rule that matches an alarm applies. */
 const alarmRules: readonly AlarmRule[] = [
   {
@@ -24,6 +27,11 @@ const alarmRules: readonly AlarmRule[] = [
       condition: 'that comparison has shown which member is wrong',
       advice: 'Stop the wrong member, delete only its directory state-N, and start it.',
     },
+  },
+  {
+    alarm: noRoomAlarm,
+    problem: 'disk-full',
+    advice: 'Enlarge that disk, or free space on it. The member then continues by itself.',
   },
   { alarm: /^its disk has /, problem: 'disk-full', advice: 'Free space on that disk, or delete keys.' },
   { alarm: /^its disk is slow/, problem: 'disk-slow', advice: 'Check that disk, and what else uses it.' },

@@ -2,7 +2,7 @@
 // risk, and what to do.
 
 import { joinNames } from '../../protocol/diagnosis.ts'
-import { alarmFinding, withFullStop } from './alarms.ts'
+import { alarmFinding, noRoomAlarm, withFullStop } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
 import { dataGoneAlarm, dataGoneFinding } from './data-gone.ts'
 import { type DiagnosisFacts, type Exclusion, idsOf, type MemberFacts } from './facts.ts'
@@ -53,7 +53,10 @@ export function diagnose(facts: DiagnosisFacts): readonly SafeFinding[] {
     ]
   }
   const otherMembers = members.filter(({ id }) => id !== own.id)
+  // A lack of room comes first, because the node's other findings advise to wait, which would not help.
+  const noRoomFindings = alarms.filter(({ summary }) => noRoomAlarm.test(summary.replace(`${own.id}: `, '')))
   return [
+    ...noRoomFindings,
     ...ownFindings(facts),
     ...membersWithoutFiles.map(dataGoneFinding),
     ...otherMembers
@@ -65,7 +68,7 @@ export function diagnose(facts: DiagnosisFacts): readonly SafeFinding[] {
     ...otherMembers
       .filter(({ report }) => report?.admitted === false)
       .map(({ id }) => notAdmittedFinding(id)),
-    ...alarms,
+    ...alarms.filter((finding) => !noRoomFindings.includes(finding)),
   ]
 }
 

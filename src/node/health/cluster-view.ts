@@ -295,6 +295,7 @@ export class ClusterView {
         freeBytes: status?.freeBytes,
         leader: status?.leader,
         load: status?.load,
+        ...(status?.snapshot && { snapshot: status.snapshot }),
         self: isSelf,
       }
     })

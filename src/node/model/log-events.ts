@@ -43,6 +43,7 @@ export const logEvents = {
   /** The digest of the state differs from the majority's. */
   stateDiverged: 'state-diverged',
   stateReopened: 'state-reopened',
+  snapshotStarted: 'snapshot-started',
   /** A received snapshot is complete and synced, but not yet installed. */
   snapshotReceived: 'snapshot-received',
   snapshotInstalled: 'snapshot-installed',

@@ -115,6 +115,16 @@ const linkReport = closedObject({
   trial: Type.Optional(closedObject({ leader: peerId, bytes: uint53, ms: uint53 })),
 })
 
+/** A node's report on the snapshot that it is receiving (rule 26). */
+const snapshotReport = closedObject({
+  index: uint53,
+  receivedBytes: uint53,
+  /** Missing for a snapshot as rows. */
+  totalBytes: Type.Optional(uint53),
+  /** True from the last chunk until the snapshot is installed. */
+  isVerifying: Type.Boolean(),
+})
+
 /** Asks for a `linkAnswer` at once. Sent only to members whose status has `links`. A trial adds `filler`. */
 export const linkProbeShape = closedObject({ id: uint53, filler: Type.Optional(Type.String()) })
 
@@ -227,6 +237,8 @@ export const statusShape = closedObject({
   disk: Type.Optional(diskReport),
   /** The speed of the sender's links. Nodes up to 0.6.0 neither send nor read this field. */
   links: Type.Optional(linkReport),
+  /** The snapshot that the sender is receiving. Nodes up to 0.7.1 neither send nor read this field. */
+  snapshot: Type.Optional(snapshotReport),
 })
 
 /** Asks the leader to transfer leadership to the member with the id `to`. */

@@ -5,7 +5,8 @@ const MiB = 1024 * 1024
 
 /**
  * How much of the Raft log is kept, in bytes. `keep` is a margin of entries that even the slowest member
- * already has. `max` limits the whole log that is kept for lagging members.
+ * already has. `max` limits the whole log that is kept for lagging members, unless they catch up from a
+ * snapshot.
  */
 export const compactionBytes = { keep: 64 * MiB, max: 1024 * MiB } as const
 
@@ -19,6 +20,8 @@ export type CompactionLimits = {
    * index of each snapshot that is being sent.
    */
   readonly indexesNeededByMembers: readonly number[]
+  /** The indexes after which the log is kept even beyond `maxLogBytes`; see `CatchUpTracker`. */
+  readonly catchUpIndexes?: readonly number[]
   /** Returns the size of the log after an index, in bytes. */
   readonly bytesAfter: (index: number) => number
   readonly keptLogBytes?: number | undefined
@@ -27,7 +30,7 @@ export type CompactionLimits = {
 
 /** Returns the last index that may be removed from the log. That is `baseIndex` if nothing may be removed. */
 export function lastCompactableIndex(limits: CompactionLimits): number {
-  const { baseIndex, durableIndex, indexesNeededByMembers, bytesAfter } = limits
+  const { baseIndex, durableIndex, indexesNeededByMembers, catchUpIndexes = [], bytesAfter } = limits
   const { keptLogBytes = compactionBytes.keep, maxLogBytes = compactionBytes.max } = limits
   const slowestIndex = Math.max(baseIndex, Math.min(durableIndex, ...indexesNeededByMembers))
   const bytesToKeep = bytesAfter(slowestIndex) + keptLogBytes
@@ -39,7 +42,7 @@ export function lastCompactableIndex(limits: CompactionLimits): number {
     durableIndex,
     (index) => bytesAfter(index) > maxLogBytes,
   )
-  return Math.max(indexWithMargin, indexAtMaxLogSize)
+  return Math.min(Math.max(indexWithMargin, indexAtMaxLogSize), ...catchUpIndexes)
 }
 
 /**

@@ -23,8 +23,9 @@ import { megabytes, SnapshotReceiver } from '../snapshots/snapshot-receiver.ts'
 import { type SnapshotRequest, SnapshotSender } from '../snapshots/snapshot-sender.ts'
 import type { IntactState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
-import type { PeerResponse, StatusMessage } from '../transport.ts'
-import { lastCompactableIndex } from './compaction.ts'
+import type { PeerResponse, SnapshotReport, StatusMessage } from '../transport.ts'
+import { CatchUpTracker } from './catch-up-tracker.ts'
+import { compactionBytes, lastCompactableIndex } from './compaction.ts'
 import { DivergenceMonitor } from './divergence-monitor.ts'
 import { Scrubber } from './scrubber.ts'
 import { StateRepair } from './state-repair.ts'
@@ -42,6 +43,8 @@ type StateSupervisorOptions = NodeContext & {
   readonly keysRead: () => number
   /** How many bytes of the Raft log are kept for members that lag; see `lastCompactableIndex`. */
   readonly keptLogBytes?: number | undefined
+  readonly maxLogBytes?: number | undefined
+  readonly freeBytes: () => Promise<number>
 }
 
 /**
@@ -64,6 +67,7 @@ export class StateSupervisor {
   readonly #repair: StateRepair
   readonly #divergence: DivergenceMonitor
   readonly #scrubber: Scrubber
+  readonly #catchUps: CatchUpTracker
   /** This node needs a snapshot at this index or later, because the leader's log begins there. */
   #neededSnapshotIndex: number | undefined
   /** A downloaded or reopened state that is waiting for the Raft core to install it. */
@@ -88,6 +92,7 @@ export class StateSupervisor {
       onDiverged: (why) => this.#repair.begin({ type: 'diverged', why }),
     })
     this.#scrubber = new Scrubber(options)
+    this.#catchUps = new CatchUpTracker(clock)
     this.#sender = new SnapshotSender({
       machine: () => (this.#notServingReason === undefined ? storage.logAndState?.machine : undefined),
       clock,
@@ -99,6 +104,8 @@ export class StateSupervisor {
       sources: () => this.#snapshotSources(),
       request: (peer, request) =>
         transport.request(peer, request, { signal: clock.timeout(snapshotRequestTimeoutMs) }),
+      // The space monitor logs a failed measurement. Its own number can be ten seconds old.
+      freeBytes: () => options.freeBytes().catch(() => options.spaceMonitor.freeBytes),
       nextDirectory: () => storage.nextStateDirectory(),
       openLevel: (directory) => storage.stateDirectories.openLevel(directory),
       createFile: (directory, name) => storage.stateDirectories.createFile(directory, name),
@@ -117,7 +124,9 @@ export class StateSupervisor {
         await this.#receiver.waitUntilEnded()
       },
       resumeSnapshots: () => this.#receiver.start(),
-      hasSnapshotSource: () => this.#snapshotSources().length > 0,
+      // A transfer that waits for its link counts, because a recheck of the corrupt state would discard it.
+      hasSnapshotSource: () =>
+        (this.#receiver.report?.receivedBytes ?? 0) > 0 || this.#snapshotSources().length > 0,
       offerToRaft: (state) => this.#offerToRaft(state),
       onStateClosed: (why) => this.#stopServing(why),
       onStateOpened: (machine) => this.#startServing(machine),
@@ -131,11 +140,17 @@ export class StateSupervisor {
 
   /** A description of the snapshot that is being received; undefined if there is none. */
   get snapshotProgress(): string | undefined {
-    const { currentSnapshotBytes, isRunning, lastRefusal } = this.#receiver
-    if (!isRunning) return undefined
-    return (
-      lastRefusal ?? `a snapshot of the state is being received, ${megabytes(currentSnapshotBytes)} so far`
-    )
+    const { report, isRunning, lastRefusal, alarm } = this.#receiver
+    if (!isRunning || alarm !== undefined) return undefined
+    if (report?.isVerifying) return 'a snapshot of the state has arrived, and is being verified'
+    const received = megabytes(report?.receivedBytes ?? 0)
+    const total = report?.totalBytes === undefined ? '' : ` of ${megabytes(report.totalBytes)}`
+    return lastRefusal ?? `a snapshot of the state is being received, ${received}${total} so far`
+  }
+
+  /** The progress of the snapshot that is being received, for this node's status message. */
+  get snapshotReport(): SnapshotReport | undefined {
+    return this.#receiver.report
   }
 
   /** Counts of snapshots since the start. */
@@ -153,6 +168,7 @@ export class StateSupervisor {
       this.#isVerifyingAtStart ? undefined : this.#notServingReason,
       this.#divergence.alarm,
       this.#valueFileAlarm,
+      this.#receiver.alarm,
     ].filter((alarm) => alarm !== undefined)
   }
 
@@ -232,18 +248,21 @@ export class StateSupervisor {
     return machine
   }
 
-  respond(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
+  async respond(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
     const reason = this.#divergence.snapshotRefusal
-    if (reason !== undefined) return Promise.resolve({ type: 'refused', reason })
+    if (reason !== undefined) return { type: 'refused', reason }
     if (request.type === 'holdSnapshot') {
       const { name, logger } = this.#options
       logger.info({ peer: name(from) }, 'a member asks for a snapshot of the state')
     }
-    return this.#sender.respond(request)
+    const response = await this.#sender.respond(from, request)
+    if (response.type === 'chunk' && 'index' in request) this.#catchUps.onChunkSent(from, request.index)
+    return response
   }
 
-  /** Passes a member's status, which has the digests of its state, to the divergence monitor. */
+  /** Takes a member's status, which has the digests of its state and the progress of its snapshot. */
   onStatus(peer: MemberId, status: StatusMessage): void {
+    this.#catchUps.onStatus(peer, status)
     this.#divergence.onStatus(peer, status)
   }
 
@@ -252,7 +271,7 @@ export class StateSupervisor {
   /** Call this about every second. */
   tick(): void {
     if (this.#isStopped) return
-    this.#sender.tick()
+    this.#sender.tick({ isLowOnSpace: this.#options.spaceMonitor.isLow })
     this.#repair.tick()
     const logAndState = this.#options.storage.logAndState
     if (logAndState === undefined || this.#options.replica.status.isStateLost) {
@@ -305,8 +324,13 @@ export class StateSupervisor {
     // Normally the node keeps log entries until every member has them. When disk space is low, it ignores the
     // read replicas, because a slow read replica must not fill the voters' disks.
     const ignoredMembers = spaceMonitor.isLow ? members.currentMembers.filter(({ readOnly }) => readOnly) : []
-    const compactionIndex = lastCompactableIndex({
+    const log = {
       baseIndex: wal.base.index,
+      bytesAfter: (after: number) => wal.fileBytesAfter(after),
+      maxLogBytes: this.#options.maxLogBytes ?? compactionBytes.max,
+    }
+    const compactionIndex = lastCompactableIndex({
+      ...log,
       // Compact only entries that are durable in LevelDB, and that the Raft core knows to be applied. An
       // entry can become durable shortly before the core learns of it.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
@@ -314,7 +338,10 @@ export class StateSupervisor {
         ...clusterView.recentAppliedIndexes(ignoredMembers),
         ...(lowestSnapshotIndex === undefined ? [] : [lowestSnapshotIndex]),
       ],
-      bytesAfter: (after) => wal.fileBytesAfter(after),
+      catchUpIndexes: this.#catchUps.keptIndexes(
+        members.newestKnownMembers.map(({ peer }) => peer),
+        { ...log, batchesAfter: (after) => wal.batchesAfter(after), freeBytes: spaceMonitor.freeBytes },
+      ),
       // When space is low, keep no margin beyond the entries that the members still need.
       keptLogBytes: spaceMonitor.isLow ? 0 : keptLogBytes,
     })

@@ -4,14 +4,17 @@
 import type { Logger } from 'pino'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import { type DiskFile, isDiskFull } from '../../store/disk/disk.ts'
+import type { DiskFile } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { peekNextCursor, type SnapshotCursor } from '../../store/snapshots/chunk.ts'
 import { adoptReceivedFiles, filesFormat } from '../../store/snapshots/files.ts'
 import { StateLoader } from '../../store/snapshots/loader.ts'
 import { logEvents } from '../model/log-events.ts'
-import type { PeerRequest, PeerResponse } from '../transport.ts'
+import type { PeerRequest, PeerResponse, SnapshotReport } from '../transport.ts'
+import { RefusalError } from '../wire/wire.ts'
+import { ChunkFailedError, ChunkRetries, NoResponseError, retryPauseMs } from './chunk-retries.ts'
 import { chunkOf, reasonOf, transferFiles } from './file-transfer.ts'
+import { isOutOfSpace, SnapshotSpace } from './snapshot-space.ts'
 
 /** A complete and durable state that is not in use yet. */
 export type LoadedSnapshot = Snapshot & { readonly directory: string; readonly levelDb: StateLevel }
@@ -33,6 +36,8 @@ export type SnapshotReceiverOptions = {
   readonly offerToRaft: (loaded: LoadedSnapshot) => Promise<boolean>
   /** Returns the lowest index that a useful snapshot must have; undefined if no snapshot is needed. */
   readonly minNeededIndex: () => number | undefined
+  /** Measures the free bytes of this node's disk. Never rejects. */
+  readonly freeBytes: () => Promise<number>
   readonly clock: Clock
   readonly name: (peer: MemberId) => string
   readonly logger: Logger
@@ -43,6 +48,9 @@ type SnapshotHeader = Extract<PeerResponse, { type: 'snapshot' }>
 type SnapshotDownload = {
   readonly source: MemberId
   readonly header: SnapshotHeader
+  readonly retries: ChunkRetries
+  /** True for rows that are tried because the files do not fit on the disk. */
+  readonly mayNotFit: boolean
   /** Counts received bytes. Returns whether the snapshot is still wanted. */
   readonly onBytesReceived: (bytes: number) => boolean
 }
@@ -56,12 +64,6 @@ type RowDownload = SnapshotDownload & {
   prefetched: { readonly after: string; readonly response: Promise<PeerResponse> } | undefined
 }
 
-/** The pause between attempts, in milliseconds. */
-const retryPauseMs = 500
-
-/** A chunk is requested this many times before the receiver gives up on the sender. */
-const maxChunkAttempts = 5
-
 /** The progress is logged this often, in milliseconds. */
 const progressLogIntervalMs = 10_000
 
@@ -73,9 +75,13 @@ class UnusableFilesError extends Error {
 export class SnapshotReceiver {
   readonly #options: SnapshotReceiverOptions
   #runningFetch: Promise<void> | undefined
-  #isStopped = false
-  /** The bytes of the current snapshot that have arrived, for progress reports. */
-  currentSnapshotBytes = 0
+  readonly #stopController = new AbortController()
+  #space: SnapshotSpace
+  /** The members that have failed to send a chunk of their files during this fetch. */
+  readonly #failedSenders = new Set<MemberId>()
+  /** The snapshot that is being downloaded, verified or installed. */
+  #currentSnapshot: Omit<SnapshotReport, 'receivedBytes'> | undefined
+  #currentSnapshotBytes = 0
   /** The bytes of all snapshots received since the start. */
   receivedBytes = 0
   /**
@@ -86,6 +92,17 @@ export class SnapshotReceiver {
 
   constructor(options: SnapshotReceiverOptions) {
     this.#options = options
+    this.#space = new SnapshotSpace(options)
+  }
+
+  /** The progress of the current snapshot; undefined between two downloads. */
+  get report(): SnapshotReport | undefined {
+    return this.#currentSnapshot && { ...this.#currentSnapshot, receivedBytes: this.#currentSnapshotBytes }
+  }
+
+  /** The alarm of a node that has no room for a snapshot. */
+  get alarm(): string | undefined {
+    return this.#space.alarm
   }
 
   get isRunning(): boolean {
@@ -97,9 +114,11 @@ export class SnapshotReceiver {
    * snapshot is needed.
    */
   start(): void {
-    if (this.#isStopped) return
+    if (this.#stopController.signal.aborted) return
     this.#runningFetch ??= this.#run().finally(() => {
       this.#runningFetch = undefined
+      this.#space = new SnapshotSpace(this.#options)
+      this.#failedSenders.clear()
     })
   }
 
@@ -110,7 +129,7 @@ export class SnapshotReceiver {
 
   /** Stops at the next chunk, and resolves when the receiver no longer writes to the disk. */
   async stop(): Promise<void> {
-    this.#isStopped = true
+    this.#stopController.abort()
     await this.#runningFetch
   }
 
@@ -123,23 +142,47 @@ export class SnapshotReceiver {
           if (await this.#fetchFrom(source)) break
         } catch (error) {
           logger.warn({ peer: name(source), err: error }, 'could not get a snapshot from this member')
+          if (isOutOfSpace(error)) break
         }
       }
-      if (this.#isSnapshotWanted()) await clock.sleep(retryPauseMs)
+      if (!this.#isSnapshotWanted()) return
+      if (this.alarm === undefined) await clock.sleep(retryPauseMs)
+      else await this.#space.waitForRoom(() => this.#isSnapshotWanted())
     }
   }
 
   #isSnapshotWanted(): boolean {
-    return !this.#isStopped && this.#options.minNeededIndex() !== undefined
+    return !this.#stopController.signal.aborted && this.#options.minNeededIndex() !== undefined
   }
 
   /**
    * Fetches a snapshot from one member, as files if possible and otherwise as rows. Returns false if the
-   * member has no useful snapshot.
+   * member has no useful snapshot, or if the snapshot does not fit.
    */
   async #fetchFrom(source: MemberId): Promise<boolean> {
+    const { name, logger } = this.#options
+    const header = await this.#requestPin(source, { files: filesFormat })
+    const fileBytes = fileBytesOf(header)
+    const format = await this.#space.formatThatFits(fileBytes)
+    const fields = { peer: name(source), bytes: fileBytes }
+    if (format === undefined) {
+      logger.warn(fields, `this node cannot catch up: ${this.alarm}`)
+      return false
+    }
     try {
-      return await this.#download(source, await this.#requestPin(source, { files: filesFormat }))
+      if (format === 'files') return await this.#downloadFilesOrRows(source, header)
+      logger.warn(fields, 'the files of a snapshot do not fit on the disk: requesting its rows')
+      return await this.#download(source, await this.#requestPin(source, {}), { mayNotFit: true })
+    } catch (error) {
+      if (isOutOfSpace(error))
+        await this.#space.onOutOfSpace({ fileBytes, receivedBytes: this.#currentSnapshotBytes })
+      throw error
+    }
+  }
+
+  async #downloadFilesOrRows(source: MemberId, header: SnapshotHeader): Promise<boolean> {
+    try {
+      return await this.#download(source, header)
     } catch (error) {
       if (!(error instanceof UnusableFilesError) || !this.#isSnapshotWanted()) throw error
       const { name, logger } = this.#options
@@ -161,69 +204,96 @@ export class SnapshotReceiver {
     throw new Error(reasonOf(header))
   }
 
-  async #download(source: MemberId, header: SnapshotHeader): Promise<boolean> {
+  async #download(source: MemberId, header: SnapshotHeader, { mayNotFit = false } = {}): Promise<boolean> {
     const { minNeededIndex, nextDirectory, openLevel, discard, offerToRaft, clock, name, logger } =
       this.#options
     const minIndex = minNeededIndex()
     if (minIndex === undefined || header.index < minIndex) return false
     const { index, term, configuration, files } = header
     const transferLogger = logger.child({ peer: name(source), index })
-    transferLogger.info({ files: files?.length }, 'receiving a snapshot')
+    transferLogger.info({ event: logEvents.snapshotStarted, files: files?.length }, 'receiving a snapshot')
     const directory = await nextDirectory()
-    const transfer = { source, header, onBytesReceived: this.#progressCounter(transferLogger) }
+    const retries = new ChunkRetries({
+      clock,
+      isWanted: () => this.#isSnapshotWanted(),
+      hasOtherSource: () => this.#options.sources().some((peer) => peer !== source),
+    })
+    const onBytesReceived = this.#progressCounter(transferLogger)
+    const transfer = { source, header, retries, mayNotFit, onBytesReceived }
+    const { signal } = this.#stopController
+    this.#currentSnapshot = { index, isVerifying: false, ...(files && { totalBytes: fileBytesOf(header) }) }
+    this.#space.onDownloadStarted()
     let levelDb: StateLevel | undefined
     let isInstalled = false
     try {
       if (files !== undefined && !(await this.#downloadFiles(transfer, directory))) return false
+      if (files !== undefined) this.#reportVerification()
       levelDb = await openLevel(directory)
-      if (files !== undefined) await adoptReceivedFiles({ level: levelDb, expected: header, clock })
+      if (files !== undefined)
+        await adoptReceivedFiles({ level: levelDb, expected: header, clock }, { signal })
       else if (!(await this.#downloadRows(transfer, levelDb))) return false
       transferLogger.info(
-        { event: logEvents.snapshotReceived, bytes: this.currentSnapshotBytes },
+        { event: logEvents.snapshotReceived, bytes: this.#currentSnapshotBytes },
         'the snapshot is complete and synced',
       )
       isInstalled = await offerToRaft({ index, term, configuration, directory, levelDb })
       return isInstalled
     } catch (error) {
-      // Do not retry the download row by row if this node's own disk has failed or is full, because that
-      // would fail too.
-      const isOwnDiskError = isDiskFull(error) || (error instanceof Error && error.name === 'StateDiskError')
-      throw files === undefined || isOwnDiskError
-        ? error
-        : new UnusableFilesError('The files of this member are unusable.', { cause: error })
+      if (signal.aborted && error === signal.reason) return false
+      if (files === undefined || !this.#suspectsFiles(source, error)) throw error
+      throw new UnusableFilesError('The files of this member are unusable.', { cause: error })
     } finally {
+      this.#currentSnapshot = undefined
       if (!isInstalled) await discard(directory, levelDb)
     }
+  }
+
+  /** Whether an error may lie in the sender's files. Rows would not help against a bad link or disk. */
+  #suspectsFiles(source: MemberId, error: unknown): boolean {
+    // A sender that has restarted refuses chunks too, so only its second failure counts.
+    if (error instanceof ChunkFailedError && !this.#failedSenders.has(source)) {
+      this.#failedSenders.add(source)
+      return false
+    }
+    const isOwnDiskError = isOutOfSpace(error) || (error instanceof Error && error.name === 'StateDiskError')
+    return !isOwnDiskError && !(error instanceof NoResponseError)
+  }
+
+  #reportVerification(): void {
+    this.#currentSnapshot &&= { ...this.#currentSnapshot, isVerifying: true }
   }
 
   /** Returns the callback that counts the received bytes of a new transfer, and logs the progress. */
   #progressCounter(transferLogger: Logger): SnapshotDownload['onBytesReceived'] {
     const { clock } = this.#options
     let nextLogAt = clock.monotonic() + progressLogIntervalMs
-    this.currentSnapshotBytes = 0
+    this.#currentSnapshotBytes = 0
     return (bytes) => {
-      this.currentSnapshotBytes += bytes
+      this.#currentSnapshotBytes += bytes
       this.receivedBytes += bytes
       if (clock.monotonic() >= nextLogAt) {
         nextLogAt = clock.monotonic() + progressLogIntervalMs
-        transferLogger.info({ bytes: this.currentSnapshotBytes }, 'still receiving the snapshot')
+        transferLogger.info(
+          { bytes: this.#currentSnapshotBytes, totalBytes: this.#currentSnapshot?.totalBytes },
+          'still receiving the snapshot',
+        )
       }
       return this.#isSnapshotWanted()
     }
   }
 
   #downloadFiles(
-    { source, header: { index, files = [] }, onBytesReceived }: SnapshotDownload,
+    { source, header: { index, files = [] }, retries, onBytesReceived }: SnapshotDownload,
     directory: string,
   ): Promise<boolean> {
-    const { request, createFile, clock } = this.#options
+    const { createFile, clock } = this.#options
     return transferFiles({
       files,
       clock,
-      request: (name, offset) => request(source, { type: 'sendFile', index, name, offset }),
+      request: (name, offset) => this.#askSender(source, { type: 'sendFile', index, name, offset }),
       create: (name) => createFile(directory, name),
       onBytesReceived,
-      withRetries: (attempt) => this.#withRetries(attempt),
+      withRetries: (attempt) => retries.run(attempt),
     })
   }
 
@@ -241,9 +311,11 @@ export class SnapshotReceiver {
     try {
       while (!loader.isComplete) {
         if (!this.#isSnapshotWanted()) return false
-        await this.#withRetries(() => this.#loadChunk(rowTransfer))
+        if (transfer.mayNotFit) await this.#space.checkRoomForRows()
+        await transfer.retries.run(() => this.#loadChunk(rowTransfer))
       }
-      await loader.finish()
+      this.#reportVerification()
+      await loader.finish({ signal: this.#stopController.signal })
       return true
     } finally {
       // Wait for pending writes, because the caller may remove the directory next.
@@ -251,17 +323,10 @@ export class SnapshotReceiver {
     }
   }
 
-  async #withRetries<T>(attempt: () => Promise<T>): Promise<T> {
-    for (let attemptCount = 1; ; attemptCount++) {
-      try {
-        return await attempt()
-      } catch (error) {
-        // A retry may succeed after a lost connection or a chunk that was corrupted in transit, but not after
-        // an error of this node's disk.
-        if (isDiskError(error) || attemptCount === maxChunkAttempts || !this.#isSnapshotWanted()) throw error
-        await this.#options.clock.sleep(retryPauseMs)
-      }
-    }
+  #askSender(source: MemberId, request: PeerRequest): Promise<PeerResponse> {
+    return this.#options.request(source, request).catch((error: unknown) => {
+      throw error instanceof RefusalError ? error : new NoResponseError(error)
+    })
   }
 
   async #loadChunk(transfer: RowDownload): Promise<void> {
@@ -293,7 +358,7 @@ export class SnapshotReceiver {
     afterCursor: string | undefined,
   ): Promise<PeerResponse> {
     const cursor = afterCursor === undefined ? {} : { after: afterCursor }
-    return this.#options.request(source, { type: 'sendChunk', index, ...cursor })
+    return this.#askSender(source, { type: 'sendChunk', index, ...cursor })
   }
 }
 
@@ -306,6 +371,8 @@ export function megabytes(bytes: number): string {
   return `${(bytes / 1e6).toFixed(0)} MB`
 }
 
-function isDiskError(error: unknown): boolean {
-  return error instanceof Error && (error.name === 'StateDiskError' || error.name === 'StateCorruptError')
+function fileBytesOf({ files = [] }: SnapshotHeader): number {
+  const sum = files.reduce((sum, { bytes }) => sum + bytes, 0)
+  // The sizes come from another node, and a status with a larger number could not be sent.
+  return Math.min(sum, Number.MAX_SAFE_INTEGER)
 }

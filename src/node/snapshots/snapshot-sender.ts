@@ -2,6 +2,7 @@
 // members of earlier versions.
 
 import { messageOf } from '../../protocol/errors.ts'
+import type { MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { Mutex } from '../../runtime/mutex.ts'
 import type { Chunk, SnapshotCursor } from '../../store/snapshots/chunk.ts'
@@ -103,17 +104,17 @@ export class SnapshotSender {
    * Handles a member's snapshot request. If anything fails, the member gets a refusal with the reason, and
    * retries or asks another member.
    */
-  async respond(request: SnapshotRequest): Promise<PeerResponse> {
+  async respond(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
     try {
       switch (request.type) {
         case 'holdSnapshot':
-          return await this.#pin(request)
+          return await this.#pin(from, request)
         case 'sendChunk':
-          return await this.#sendRows(request)
+          return await this.#sendRows(from, request)
         case 'sendFile':
           return await this.#send(
             await this.#fileSnapshots
-              .getAndKeepAlive(request.index)
+              .getAndKeepAlive(from, request.index)
               .readChunk(request.name, request.offset, chunkBytes),
           )
         default:
@@ -125,9 +126,9 @@ export class SnapshotSender {
   }
 
   /** Closes unused snapshots. Call this periodically. */
-  tick(): void {
-    this.#rowSnapshots.tick()
-    this.#fileSnapshots.tick()
+  tick({ isLowOnSpace = false } = {}): void {
+    this.#rowSnapshots.tick(isLowOnSpace)
+    this.#fileSnapshots.tick(isLowOnSpace)
   }
 
   /** Closes all snapshots. Call it before the state is closed. */
@@ -135,17 +136,23 @@ export class SnapshotSender {
     await Promise.all([this.#rowSnapshots.close(), this.#fileSnapshots.close()])
   }
 
-  async #pin({ files: format }: Extract<SnapshotRequest, { type: 'holdSnapshot' }>): Promise<PeerResponse> {
+  async #pin(
+    from: MemberId,
+    { files: format }: Extract<SnapshotRequest, { type: 'holdSnapshot' }>,
+  ): Promise<PeerResponse> {
     if (format === filesFormat && this.#options.machine()?.copies.hasFiles === true) {
-      const { index, term, configuration, digest, files } = await this.#fileSnapshots.pin()
+      const { index, term, configuration, digest, files } = await this.#fileSnapshots.pin(from)
       if (files.length <= maxFiles) return { type: 'snapshot', index, term, configuration, digest, files }
     }
-    const { index, term, configuration, digest } = (await this.#rowSnapshots.pin()).snapshot
+    const { index, term, configuration, digest } = (await this.#rowSnapshots.pin(from)).snapshot
     return { type: 'snapshot', index, term, configuration, digest }
   }
 
-  async #sendRows({ index, after }: Extract<SnapshotRequest, { type: 'sendChunk' }>): Promise<PeerResponse> {
-    const pinnedSnapshot = this.#rowSnapshots.getAndKeepAlive(index)
+  async #sendRows(
+    from: MemberId,
+    { index, after }: Extract<SnapshotRequest, { type: 'sendChunk' }>,
+  ): Promise<PeerResponse> {
+    const pinnedSnapshot = this.#rowSnapshots.getAndKeepAlive(from, index)
     const { bytes, crc, next } = await readChunk(pinnedSnapshot, after)
     if (next !== undefined) {
       readAhead(pinnedSnapshot, next)

@@ -332,6 +332,12 @@ export class Wal {
     return this.#state.batches.bytesAfter(index)
   }
 
+  /** The number of batches that begin after an index. The log keeps the location of each in memory. */
+  batchesAfter(index: number): number {
+    const { batches, lastEntry } = this.#state
+    return batches.rowOfEntry(lastEntry.index) - batches.rowOfEntry(index)
+  }
+
   /**
    * Like `bytesAfter`, but adds 1/1024 of the segment size for each later segment file. Each start of the
    * node creates a segment file. Without this addition, a crash loop could fill the disk with files while the

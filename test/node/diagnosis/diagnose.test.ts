@@ -92,6 +92,7 @@ describe("the diagnosis of a cluster's problems", () => {
     ['the state is being repaired', factsOf([up('n1'), up('n2')], { ...withLeader, repairReason: 'why' }), 'repairing', 'wait'],
     ['no member has a state', factsOf([up('n1', { hasState: false })], { leader: 'n1', repairReason: 'why' }), 'repairing', 'mount n1', 'stop n1, recover n1 salvage, start n1'],
     ['a disk is full', factsOf([up('n1'), { ...up('n2'), alarms: ['its disk has 1 MiB free'] }], withLeader), 'disk-full', ''],
+    ['a repair has no room', factsOf([{ ...up('n1'), alarms: ['its disk has 1 MiB free, but a snapshot needs 2 MiB'] }, up('n2')], { ...withLeader, repairReason: 'why' }), 'disk-full', ''],
     ['the leader was just lost', factsOf([copy('n1'), copy('n2')], { hadTimeForElection: false }), 'no-leader', 'wait'],
     ['a quorum is running without a leader', factsOf([copy('n1'), up('n2'), up('n3')]), 'no-leader', 'wait'],
     ['only this node cannot reach the leader', factsOf([up('r1'), up('r2', { leader: 'n1' }), down('n1')]), 'no-leader', 'start n1'],

@@ -19,8 +19,11 @@ afterEach(async () => {
   await testStates[Symbol.asyncDispose]()
 })
 
-async function pinSnapshot(sender: SnapshotSender): Promise<Extract<PeerResponse, { type: 'snapshot' }>> {
-  const answer = await sender.respond({ type: 'holdSnapshot' })
+async function pinSnapshot(
+  sender: SnapshotSender,
+  member = 'a',
+): Promise<Extract<PeerResponse, { type: 'snapshot' }>> {
+  const answer = await sender.respond(member, { type: 'holdSnapshot' })
   if (answer.type !== 'snapshot') throw new Error(`the answer was ${JSON.stringify(answer)}`)
   return answer
 }
@@ -43,22 +46,51 @@ describe('the snapshot sender', () => {
   it('releases a pinned snapshot after ten minutes without a read, and not before (rule 26)', async () => {
     const { sender, clock } = await createSender(testStates)
     await pinSnapshot(sender)
+    await sender.respond('a', { type: 'sendChunk', index: 20 })
     clock.now += 599_000
     sender.tick()
-    expect(await sender.respond({ type: 'sendChunk', index: 20 })).toMatchObject({ type: 'chunk' })
+    expect(await sender.respond('a', { type: 'sendChunk', index: 20 })).toMatchObject({ type: 'chunk' })
     clock.now += 599_000
     sender.tick()
     expect(sender.lowestPinnedIndex).toBe(20)
     clock.now += 1001
     sender.tick()
     expect(sender.lowestPinnedIndex).toBeUndefined()
-    expect(await sender.respond({ type: 'sendChunk', index: 20 })).toMatchObject({ type: 'refused' })
+    expect(await sender.respond('a', { type: 'sendChunk', index: 20 })).toMatchObject({ type: 'refused' })
+  })
+
+  it.each([
+    ['no member has begun to read it', false],
+    ['the disk is nearly full', true],
+  ])('releases a pinned snapshot after an idle minute if %s', async (_, isLowOnSpace) => {
+    const { sender, clock } = await createSender(testStates)
+    await pinSnapshot(sender)
+    if (isLowOnSpace) await sender.respond('a', { type: 'sendChunk', index: 20 })
+    clock.now += 59_000
+    sender.tick({ isLowOnSpace })
+    expect(sender.lowestPinnedIndex).toBe(20)
+    clock.now += 1000
+    sender.tick({ isLowOnSpace })
+    expect(sender.lowestPinnedIndex).toBeUndefined()
+  })
+
+  it('releases a snapshot once all its readers have asked for a newer one', async () => {
+    const { sender, clock, state } = await createSender(testStates)
+    for (const member of ['a', 'b']) await pinSnapshot(sender, member)
+    await state.apply([entry(21, [batch([[1, set('more', '1')]], { peer: 'peer-3' })])])
+    clock.now += 31_000
+    await pinSnapshot(sender, 'a')
+    sender.tick()
+    expect(await sender.respond('b', { type: 'sendChunk', index: 20 })).toMatchObject({ type: 'chunk' })
+    await pinSnapshot(sender, 'b')
+    sender.tick()
+    expect(sender.lowestPinnedIndex).toBe(21)
   })
 
   it('refuses a chunk request for a snapshot that the sender no longer keeps open (rule 26)', async () => {
     const { sender } = await createSender(testStates)
     await pinSnapshot(sender)
-    expect(await sender.respond({ type: 'sendChunk', index: 19 })).toMatchObject({
+    expect(await sender.respond('a', { type: 'sendChunk', index: 19 })).toMatchObject({
       type: 'refused',
       reason: expect.stringContaining('19'),
     })
@@ -70,7 +102,7 @@ describe('the snapshot sender', () => {
     fixture.machine = undefined
     fixture.sender.tick()
     expect(fixture.sender.lowestPinnedIndex).toBeUndefined()
-    expect(await fixture.sender.respond({ type: 'holdSnapshot' })).toMatchObject({
+    expect(await fixture.sender.respond('a', { type: 'holdSnapshot' })).toMatchObject({
       type: 'refused',
       reason: expect.stringContaining('no intact state'),
     })
@@ -86,7 +118,7 @@ describe('the snapshot sender', () => {
       'base64',
     )
     const request = { type: 'sendChunk', index: 20, after } as const
-    expect(await sender.respond(request)).toMatchObject({
+    expect(await sender.respond('a', request)).toMatchObject({
       type: 'refused',
       reason: expect.stringContaining('corrupt'),
     })
@@ -99,24 +131,24 @@ describe('the snapshot sender', () => {
     await pinSnapshot(sender)
     const before = opened()
     const reads = () => opened() - before
-    const first = await sender.respond({ type: 'sendChunk', index: 20 })
+    const first = await sender.respond('a', { type: 'sendChunk', index: 20 })
     if (first.type !== 'chunk') throw new Error(`the answer was ${first.type}`)
     for (let n = 0; n < 20; n++) await new Promise(setImmediate)
     expect(reads()).toBe(2)
     const after = Buffer.from(peekNextCursor(first) ?? []).toString('base64')
-    const second = await sender.respond({ type: 'sendChunk', index: 20, after })
+    const second = await sender.respond('a', { type: 'sendChunk', index: 20, after })
     if (second.type !== 'chunk') throw new Error(`the answer was ${second.type}`)
     expect(decodeChunk(second).after).toEqual(peekNextCursor(first))
     expect(reads()).toBe(3)
     // A receiver that has lost the first chunk gets it again.
-    expect(await sender.respond({ type: 'sendChunk', index: 20 })).toEqual(first)
+    expect(await sender.respond('a', { type: 'sendChunk', index: 20 })).toEqual(first)
   })
 
   it('pauses between snapshot chunks while clients read, so that the node is idle a third of the time', async () => {
     const { sender, clock, work, slept } = await createSender(testStates)
     await pinSnapshot(sender)
     const request = { type: 'sendChunk', index: 20 } as const
-    await sender.respond(request)
+    await sender.respond('a', request)
     slept.length = 0
     for (const [passed, worked] of [
       [60, 60],
@@ -128,7 +160,7 @@ describe('the snapshot sender', () => {
       clock.now += passed
       work.ms += worked
       work.keysRead += 1
-      await sender.respond(request)
+      await sender.respond('a', request)
     }
     // The idle time is short by 30 ms and by 15 ms, is sufficient twice, and is then short by more than the
     // longest pause.
@@ -141,7 +173,7 @@ describe('the snapshot sender', () => {
     const send = async () => {
       clock.now += 10
       work.ms += 10
-      await sender.respond({ type: 'sendChunk', index: 20 })
+      await sender.respond('a', { type: 'sendChunk', index: 20 })
       return slept.splice(0)
     }
     await send()

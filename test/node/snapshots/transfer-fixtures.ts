@@ -147,6 +147,7 @@ export async function createReceiver(
       seen.needed = undefined
       return true
     },
+    freeBytes: async () => 2 ** 40,
     minNeededIndex: () => seen.needed,
     clock: {
       ...realClock,
@@ -173,7 +174,7 @@ export function respondWith(sender: SnapshotSender): SendRequest {
       case 'holdSnapshot':
       case 'sendChunk':
       case 'sendFile':
-        return sender.respond(request)
+        return sender.respond('a', request)
       default:
         throw new Error(request.type)
     }
