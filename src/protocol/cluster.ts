@@ -49,6 +49,13 @@ const Member = Type.Object(
     leader: Type.Optional(Type.String()),
     /** The member's reads and writes for clients in the last two seconds. */
     load: Type.Optional(Type.Object({ reads: Load, writes: Load }, { title: 'MemberLoad' })),
+    /** The snapshot that the member is receiving. `totalBytes` is absent if the size is unknown. */
+    snapshot: Type.Optional(
+      Type.Object(
+        { index: Count, receivedBytes: Count, totalBytes: Type.Optional(Count), isVerifying: Type.Boolean() },
+        { title: 'SnapshotProgress' },
+      ),
+    ),
     /**
      * False while the member's log is new or restored from a copy, so that the member may not vote. Absent if
      * unknown.

@@ -8,7 +8,7 @@ import type { RemoteClient } from '../../sdk/client.ts'
 import { formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
-import { createProgressBar } from '../progress-bar.ts'
+import { bytesText, createProgressBar } from '../progress-bar.ts'
 
 type MemberOptions = ConnectionOptions & { readonly json?: true }
 /** The options of a command that waits for a member to catch up. `wait` is false with `--no-wait`. */
@@ -149,6 +149,7 @@ async function waitUntilCaughtUp(
   // applied the oldest of these indexes. The newest index would be too strict, because under load a distant
   // replica always lags a little.
   let recentCommitIndexes: readonly number[] = []
+  const shownAlarms = new Set<string>()
   for (; ; await delay(catchUpPollIntervalMs)) {
     const cluster = await clusterIfAvailable(client)
     if (cluster === undefined) continue
@@ -162,6 +163,12 @@ async function waitUntilCaughtUp(
     if (member.voter || (member.readOnly && !options.mustVote && hasCaughtUp)) {
       progress.end()
       return print(options, newMember, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
+    }
+    for (const alarm of member.alarms) {
+      // An alarm is shown once, although its numbers change.
+      const kind = alarm.replaceAll(/\d+/g, '')
+      if (!shownAlarms.has(kind)) progress.note(`${id}: ${alarm}`)
+      shownAlarms.add(kind)
     }
     const { message, completedFraction } = learnerProgress(cluster, member)
     progress.show(message, completedFraction)
@@ -188,10 +195,21 @@ async function clusterIfAvailable(client: RemoteClient): Promise<ClusterDescript
 /** The progress of a learner, compared with the member that is furthest ahead. */
 export function learnerProgress(
   { members }: { readonly members: readonly Pick<MemberDescription, 'commitIndex'>[] },
-  { id, lastApplied, role }: Pick<MemberDescription, 'id' | 'lastApplied' | 'role'>,
+  learner: Pick<MemberDescription, 'id' | 'lastApplied' | 'role' | 'snapshot'>,
 ): { readonly message: string; readonly completedFraction: number | undefined } {
+  const { id, lastApplied, role, snapshot } = learner
   if (lastApplied === undefined || role === 'unknown') {
     return { message: `waiting for ${id} to connect: is it running?`, completedFraction: undefined }
+  }
+  if (snapshot?.isVerifying)
+    return { message: `${id} is verifying its snapshot`, completedFraction: undefined }
+  if (snapshot !== undefined) {
+    const { receivedBytes, totalBytes } = snapshot
+    const total = totalBytes ? ` of ${bytesText(totalBytes)}` : ''
+    return {
+      message: `${id} receives a snapshot: ${bytesText(receivedBytes)}${total}`,
+      completedFraction: totalBytes ? receivedBytes / totalBytes : undefined,
+    }
   }
   const targetIndex = highestCommitIndex(members)
   const lagEntries = Math.max(0, targetIndex - lastApplied)

@@ -144,6 +144,19 @@ describe('the catch-up progress of a new member', () => {
     expect(to.written.slice(3)).toEqual(['all, 100 %\n'])
   })
 
+  it.each([
+    [{ totalBytes: 2 ** 32 }, 'n4 receives a snapshot: 1.0 GiB of 4.0 GiB', 0.25],
+    [{}, 'n4 receives a snapshot: 1.0 GiB', undefined],
+    [{ isVerifying: true }, 'n4 is verifying its snapshot', undefined],
+  ])('follows a snapshot with %o', (fields, message, completedFraction) => {
+    const snapshot = { index: 190, receivedBytes: 2 ** 30, isVerifying: false, ...fields }
+    const learner = { id: 'n4', role: 'learner', lastApplied: 0, snapshot } as const
+    expect(learnerProgress({ members: [{ commitIndex: 200 }] }, learner)).toEqual({
+      message,
+      completedFraction,
+    })
+  })
+
   it('distinguishes an unreachable learner from a lagging one', () => {
     const members = [{ commitIndex: 200 }, { commitIndex: 150 }]
     expect(learnerProgress({ members }, { id: 'n4', role: 'unknown' })).toEqual({
