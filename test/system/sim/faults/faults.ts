@@ -56,6 +56,7 @@ import {
   answerLate,
   crashInInstall,
   creepingDelay,
+  cutInSnapshot,
   depose,
   deposeWithMinority,
   freezeInRound,
@@ -98,6 +99,7 @@ export const faults: readonly Fault[] = [
   { name: 'late answers', weight: 4, act: answerLate },
   { name: 'slow control lane', weight: 4, act: slowControl },
   { name: 'creeping delay', weight: 4, act: creepingDelay },
+  { name: 'cut in a snapshot', weight: 2, act: cutInSnapshot },
   // ── processes ──────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'crash', weight: 8, act: (cluster, random) => crashOne(cluster, random, 'process') },
   { name: 'power loss', weight: 8, act: (cluster, random) => crashOne(cluster, random, 'power') },

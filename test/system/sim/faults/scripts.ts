@@ -196,16 +196,10 @@ async function play(cluster: Cluster, random: Random, ms: number): Promise<void>
   if (random.happens(0.8)) await cluster.world.sleep(ms)
 }
 
-/**
- * Stops a member while all others restart. They then forget its progress, and compact the log entries that it
- * lacks. When the member returns it needs a snapshot, and it crashes while it installs the snapshot.
- */
+/** Makes a member need a snapshot, and crashes the member while it installs the snapshot. */
 export async function crashInInstall(cluster: Cluster, random: Random): Promise<string | undefined> {
-  const { world, machines, network } = cluster
-  const members = machines.filter((machine) => machine.node?.internals !== undefined)
-  if (members.length < 3) return undefined
-  const absent = random.pick(members)
-  if (!cluster.stoppable.includes(absent)) return undefined
+  const absent = pickStraggler(cluster, random)
+  if (absent === undefined) return undefined
   const how = random.pick<'process' | 'power'>(['process', 'power'])
   const forget = cluster.listenToLogs((machine, _sentence, event) => {
     if (machine !== absent || event !== logEvents.snapshotReceived) return
@@ -214,6 +208,54 @@ export async function crashInInstall(cluster: Cluster, random: Random): Promise<
       if (!cluster.isHealed && cluster.stoppable.includes(machine)) void cluster.crash(machine, how)
     })
   })
+  await leaveBehind(cluster, random, absent)
+  cluster.world.after(2000, forget)
+  await play(cluster, random, 500)
+  return `${absent.id}, by ${how}`
+}
+
+/** Makes a member need a snapshot. When the transfer begins, cuts its links, and may depose the leader. */
+export async function cutInSnapshot(cluster: Cluster, random: Random): Promise<string | undefined> {
+  const { world, network } = cluster
+  const absent = pickStraggler(cluster, random)
+  if (absent === undefined) return undefined
+  const forget = cluster.listenToLogs((machine, _sentence, event) => {
+    if (machine !== absent || event !== logEvents.snapshotStarted) return
+    forget()
+    world.after(random.below(10), () => {
+      if (cluster.isHealed) return
+      const others = cluster.machines.filter((other) => other !== absent && random.happens(0.8))
+      network.partition([absent.peer], peersOf(others))
+      for (const { peer } of others) network.breakConnection(absent.peer, peer)
+      const deposed = random.happens(0.5) ? depose(cluster, random) : undefined
+      world.transcript.write(`cuts the snapshot of ${absent.id}, and deposes ${deposed ?? 'nobody'}`)
+      world.after(random.below(3000), () => network.heal())
+    })
+  })
+  await leaveBehind(cluster, random, absent)
+  world.after(2000, forget)
+  await play(cluster, random, 500)
+  return absent.id
+}
+
+function runningMembers({ machines }: Cluster): Machine[] {
+  return machines.filter((machine) => machine.node?.internals !== undefined)
+}
+
+function pickStraggler(cluster: Cluster, random: Random): Machine | undefined {
+  const members = runningMembers(cluster)
+  if (members.length < 3) return undefined
+  const straggler = random.pick(members)
+  return cluster.stoppable.includes(straggler) ? straggler : undefined
+}
+
+/**
+ * Stops a member while all others restart. They then forget its progress, and compact the log entries that it
+ * lacks. So the member needs a snapshot when it returns.
+ */
+async function leaveBehind(cluster: Cluster, random: Random, absent: Machine): Promise<void> {
+  const { world, network } = cluster
+  const members = runningMembers(cluster)
   const start = (machine: Machine) => {
     if (machine.mayStart) machine.start()
   }
@@ -227,9 +269,6 @@ export async function crashInInstall(cluster: Cluster, random: Random): Promise<
   }
   await world.sleep(500 + random.below(2000))
   start(absent)
-  world.after(2000, forget)
-  await play(cluster, random, 500)
-  return `${absent.id}, by ${how}`
 }
 
 /**
