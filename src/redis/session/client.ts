@@ -226,19 +226,31 @@ export class Client implements ListedClient {
     this.#authError = undefined
     let permit: Permit
     try {
-      permit = await this.authorize('read', { tokenHash, store: user })
+      // Spin pauses for minutes after a failed `AUTH`, so its `AUTH` needs no leader if this node knows the
+      // token. That grants no key, because each command is authorized by itself (safety rule 20).
+      permit = await this.authorize(isSpin ? 'write' : 'read', { tokenHash, store: user })
     } catch (error) {
       if (isAuthorizationError(error))
         throw new RedisError(
           'WRONGPASS invalid username-password pair: the user name must be a store, and the password a token for it',
         )
       this.#authError = errorReply(error)
+      if (isSpin) this.closeIfTokenUnchecked()
       throw error
     }
     this.memory.onAuthenticated(tokenHash)
     const database = this.#database
     await this.#switchToLogin({ tokenHash, user, database, store: storeOf(user, database), isSpin })
     this.#tokenName = permit.token.name
+  }
+
+  /**
+   * Ends a new connection whose token this node could not check. Spin's library, redis-rs, takes any error of
+   * `AUTH` for a wrong password and gives up for good, but it retries a handshake that breaks off. Other
+   * clients must keep their connection: ioredis would drop the error, and let its calls wait.
+   */
+  closeIfTokenUnchecked(): void {
+    if (this.#login === undefined && this.#authError !== undefined) this.isClosing = true
   }
 
   async select(number: Buffer | undefined): Promise<void> {

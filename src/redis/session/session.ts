@@ -163,6 +163,8 @@ export class Session {
   #rejectCommand(args: Args, error: RedisError): RedisError {
     const name = keywordOf(args[0])
     this.#transaction.abort()
+    // `CLIENT SETINFO LIB-NAME redis-rs` follows that library's `AUTH`, and is not its last handshake command.
+    if (name === 'CLIENT' && keywordOf(args[3]) === 'REDIS-RS') this.client.closeIfTokenUnchecked()
     // After a failed `SELECT`, commands on keys are refused, because they would use the wrong database. That
     // is unnecessary if the `SELECT` named the current database, such as `SELECT 0` before `AUTH`.
     if (name === 'SELECT' && keywordOf(args[1]) !== String(this.client.database))
