@@ -9,6 +9,8 @@ export const maxLuaScriptBytes = 1024 * 1024
 const maxCacheBytes = 16 * 1024 * 1024
 /** The approximate memory overhead of a cached script, in bytes, in addition to its source. */
 const entryOverheadBytes = 1024
+/** A token that has used no script for this long may have been revoked or rotated. */
+const maxIdleMs = 3_600_000
 
 const knownFlags = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys']
 
@@ -39,20 +41,24 @@ export function parseLuaScript(source: Buffer): {
 }
 
 /** The cached Lua scripts of one token, least recently used first. */
-type LuaScriptsOfToken = { readonly sources: Map<string, Buffer>; bytes: number }
+type LuaScriptsOfToken = { readonly sources: Map<string, Buffer>; bytes: number; usedAt: number }
 
 /**
- * Caches the Lua scripts of each token on one thread. When the cache is full, it evicts scripts of the token
- * that uses the most bytes.
+ * Caches the Lua scripts of each token on one thread. When the cache is full, it drops the scripts of idle
+ * tokens, because old secrets would otherwise fill it for good. Then it evicts scripts of the token that uses
+ * the most bytes.
  */
 export class LuaScriptCache {
   readonly #scriptsByToken = new Map<string, LuaScriptsOfToken>()
   #totalBytes = 0
 
   get(tokenHash: string, sha: string): Buffer | undefined {
-    const sources = this.#scriptsByToken.get(tokenHash)?.sources
-    const source = sources?.get(sha)
-    if (source !== undefined && sources?.delete(sha)) sources.set(sha, source)
+    const tokenScripts = this.#scriptsByToken.get(tokenHash)
+    if (tokenScripts === undefined) return undefined
+    tokenScripts.usedAt = performance.now()
+    const { sources } = tokenScripts
+    const source = sources.get(sha)
+    if (source !== undefined && sources.delete(sha)) sources.set(sha, source)
     return source
   }
 
@@ -67,8 +73,10 @@ export class LuaScriptCache {
     if (this.get(tokenHash, sha) !== undefined) return sha
     parseLuaScript(source)
     const entryBytes = entryOverheadBytes + source.length
+    const now = performance.now()
+    if (this.#totalBytes + entryBytes > maxCacheBytes) this.#flushIdleTokens(now)
     while (this.#totalBytes + entryBytes > maxCacheBytes) this.#evictOneScript()
-    const tokenScripts = this.#scriptsByToken.get(tokenHash) ?? { sources: new Map(), bytes: 0 }
+    const tokenScripts = this.#scriptsByToken.get(tokenHash) ?? { sources: new Map(), bytes: 0, usedAt: now }
     // Copy the source into a buffer of its own. A slice of the request or of Node's buffer pool would keep
     // that whole buffer in memory.
     tokenScripts.sources.set(sha, Buffer.from(new Uint8Array(source).buffer))
@@ -91,6 +99,11 @@ export class LuaScriptCache {
   flush(tokenHash: string): void {
     this.#totalBytes -= this.#scriptsByToken.get(tokenHash)?.bytes ?? 0
     this.#scriptsByToken.delete(tokenHash)
+  }
+
+  #flushIdleTokens(now: number): void {
+    for (const [tokenHash, { usedAt }] of this.#scriptsByToken)
+      if (now - usedAt >= maxIdleMs) this.flush(tokenHash)
   }
 
   #evictOneScript(): void {

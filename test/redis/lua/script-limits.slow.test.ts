@@ -1,7 +1,7 @@
 // Tests that a Lua script cannot outlast its deadline, exceed its memory, bypass its grants, or see another
 // token's state.
 
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { LuaScriptCache, maxLuaScriptBytes } from '../../../src/redis/lua/script.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { secrets } from '../../support/bootstrap.ts'
@@ -171,4 +171,19 @@ it('a full script cache evicts the scripts of the token that uses the most memor
   expect(shas.filter((sha) => cache.get('greedy', sha))).toEqual(shas.slice(5))
   expect(cache.get('modest', modest)).toBeDefined()
   expect(() => cache.add('greedy', Buffer.alloc(maxLuaScriptBytes + 1))).toThrow('at most')
+})
+
+it('a full script cache drops the scripts of idle tokens first, so that old secrets leave room for a new one', () => {
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+  onTestFinished(() => clock.mockRestore())
+  const cache = new LuaScriptCache()
+  const load = (token: string, n = 0) => cache.add(token, Buffer.alloc(maxLuaScriptBytes, n))
+  const steady = load('steady')
+  clock.mockReturnValue(3_600_000)
+  for (let n = 0; n < 14; n++) load(`old ${n}`)
+  clock.mockReturnValue(7_200_000)
+  expect(cache.get('steady', steady)).toBeDefined()
+  const shas = [1, 2, 3, 4, 5].map((n) => load('new', n))
+  expect(shas.filter((sha) => cache.get('new', sha))).toEqual(shas)
+  expect(cache.get('steady', steady)).toBeDefined()
 })
