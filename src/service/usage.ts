@@ -1,24 +1,24 @@
-// Counts authorized accesses by token and store, so that operators can see who causes the load.
+// Counts one thread's authorized accesses by token and store, so that operators can see who causes the load.
 
-/**
- * The most pairs of token and store that are counted separately, because each pair is a time series in
- * Prometheus. Further pairs share one count.
- */
-const maxTokenStorePairs = 500
+/** The most pairs of token and store that are counted separately between two scrapes. */
+const maxTokenStorePairs = 2000
 
-type UsageCount = { readonly token: string; readonly store: string; count: number }
+export type AccessCount = { readonly token: string; readonly store: string; count: number }
+
+/** The labels of the count that all further pairs share. No store can have this name. */
+export const otherPairs = { token: '(other)', store: '(other)' } as const
 
 export class AccessCounter {
-  readonly #countsByTokenAndStore = new Map<string, Map<string, UsageCount>>()
-  /**
-   * The shared count for all pairs of token and store beyond `maxTokenStorePairs`. Its label `(other)` is not
-   * a valid store name, so no real store can have the same label.
-   */
-  readonly #countOfOtherPairs: UsageCount = { token: '(other)', store: '(other)', count: 0 }
-  readonly #counts = [this.#countOfOtherPairs]
+  readonly #countsByTokenAndStore = new Map<string, Map<string, AccessCount>>()
+  readonly #counts: AccessCount[] = []
+  readonly #countOfOtherPairs: AccessCount = { ...otherPairs, count: 0 }
 
-  get counts(): readonly Readonly<UsageCount>[] {
-    return this.#counts
+  /** Returns the accesses since the last call. */
+  takeCounts(): readonly AccessCount[] {
+    const counts = [{ ...this.#countOfOtherPairs }, ...this.#counts.splice(0)]
+    this.#countOfOtherPairs.count = 0
+    this.#countsByTokenAndStore.clear()
+    return counts
   }
 
   add(token: string, store: string): void {
@@ -26,8 +26,8 @@ export class AccessCounter {
     usageCount.count += 1
   }
 
-  #createCount(token: string, store: string): UsageCount {
-    if (this.#counts.length > maxTokenStorePairs) return this.#countOfOtherPairs
+  #createCount(token: string, store: string): AccessCount {
+    if (this.#counts.length >= maxTokenStorePairs) return this.#countOfOtherPairs
     // The names are copied, because a string that was sliced from a request keeps the request's whole text in
     // memory.
     const usageCount = structuredClone({ token, store, count: 0 })

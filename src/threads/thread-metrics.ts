@@ -2,6 +2,7 @@
 // whichever client thread serves it.
 
 import { AggregatorRegistry, Counter, collectDefaultMetrics, Registry } from 'prom-client'
+import { AccessSeries } from '../api/metrics/access-series.ts'
 import type { ProcessMetrics, ServerCounters } from '../api/metrics/metrics.ts'
 import { Mutex } from '../runtime/mutex.ts'
 
@@ -32,6 +33,7 @@ export class ThreadMetrics {
    * the totals would otherwise drop when a thread is replaced, and a Prometheus counter must never decrease.
    */
   #registryOfReplacedThreads = new Registry()
+  readonly #accessSeries = new AccessSeries()
   readonly #mutex = new Mutex()
 
   constructor() {
@@ -47,10 +49,11 @@ export class ThreadMetrics {
   }
 
   async #gather(threads: readonly ThreadWithCounters[], restarts: number): Promise<ProcessMetrics> {
-    await Promise.all(
+    const newAccesses = await Promise.all(
       threads.map(async (thread) => {
         const threadCounters = await thread.fetchCounters()
         if (threadCounters !== undefined) this.#lastCounters.set(thread, threadCounters)
+        return threadCounters?.newAccesses ?? []
       }),
     )
     for (const [thread, { metricList: responses }] of this.#lastCounters) {
@@ -72,6 +75,7 @@ export class ThreadMetrics {
     }
     return {
       countersOfServers: [...this.#lastCounters.values(), countersOfReplacedThreads],
+      accessTotals: this.#accessSeries.add(newAccesses.flat()),
       processMetricsText: await this.#registry.metrics(),
     }
   }

@@ -5,6 +5,8 @@ import { AggregatorRegistry, collectDefaultMetrics, Registry } from 'prom-client
 import type { TrivetError } from '../../protocol/errors.ts'
 import { isFailure } from '../../protocol/request-counts.ts'
 import type { Service } from '../../service/service.ts'
+import type { AccessCount } from '../../service/usage.ts'
+import { AccessSeries } from './access-series.ts'
 import { DurationHistograms, histogram } from './durations.ts'
 import { counter, gauge, logAppendMetrics, nodeMetrics, type ServerStats, seriesBy } from './node-metrics.ts'
 
@@ -13,11 +15,14 @@ export type ServerCounters = {
   /** The server's metrics, in the JSON form that prom-client's registries can aggregate. */
   readonly metricList: object[]
   readonly connectionCount: number
+  /** The accesses since the counters were last fetched. The caller must add them to an `AccessSeries`. */
+  readonly newAccesses: readonly AccessCount[]
 }
 
 /** The counters of all servers of a node, and the metrics of its process in the text format of Prometheus. */
 export type ProcessMetrics = {
-  readonly countersOfServers: readonly ServerCounters[]
+  readonly countersOfServers: readonly Omit<ServerCounters, 'newAccesses'>[]
+  readonly accessTotals: readonly AccessCount[]
   readonly processMetricsText: string
 }
 
@@ -36,6 +41,7 @@ export class Metrics {
   /** The number of errors by their code. */
   readonly #errorCounts = { http: new Map<string, number>(), redis: new Map<string, number>() }
   readonly #failureCounts = new Map<string, number>()
+  readonly #accessSeries = new AccessSeries()
   #timedCount = 0
   readonly #slowCountsByPhase = new Map<string, number>()
   /** The time at which this server last sent a complete backup, in seconds since 1970. */
@@ -77,10 +83,16 @@ export class Metrics {
 
   async #render(): Promise<string> {
     const nodeStats = await this.#service.status.stats()
-    const { countersOfServers, processMetricsText } = await this.#gatherMetrics()
+    const { countersOfServers, accessTotals, processMetricsText } = await this.#gatherMetrics()
     const connectionCount = countersOfServers.reduce((sum, counters) => sum + counters.connectionCount, 0)
     const nodeMetricList = nodeMetrics(nodeStats, { ...this.#serverStats(), connectionCount })
+    const accessMetric = counter(
+      'trivet_store_accesses_total',
+      'Authorized accesses by token and store, over all protocols',
+      accessTotals.map(({ count, ...labels }) => ({ value: count, labels })),
+    )
     const metricListsToSum = [
+      [accessMetric],
       ...countersOfServers.map(({ metricList }) => metricList),
       logAppendMetrics(nodeStats.metrics),
     ]
@@ -96,8 +108,10 @@ export class Metrics {
       this.#processRegistry = new Registry()
       collectDefaultMetrics({ register: this.#processRegistry })
     }
+    const counters = await this.counters()
     return {
-      countersOfServers: [await this.counters()],
+      countersOfServers: [counters],
+      accessTotals: this.#accessSeries.add(counters.newAccesses),
       processMetricsText: await this.#processRegistry.metrics(),
     }
   }
@@ -105,10 +119,6 @@ export class Metrics {
   /** Returns the counters of this server alone. */
   async counters(): Promise<ServerCounters> {
     const { http: httpErrorCounts, redis: redisErrorCounts } = this.#errorCounts
-    const accessSeries = [...this.#service.auth.accessCounter.counts].map(({ count, ...labels }) => ({
-      value: count,
-      labels,
-    }))
     const lastBackupGauge = gauge(
       'trivet_last_backup_timestamp_seconds',
       'When this node last sent a complete backup; 0 if it has sent none since its start',
@@ -132,11 +142,6 @@ export class Metrics {
       ),
       { ...lastBackupGauge, aggregator: 'max' },
       counter(
-        'trivet_store_accesses_total',
-        'Authorized accesses by token and store, over all protocols',
-        accessSeries,
-      ),
-      counter(
         'trivet_http_errors_total',
         'Errors by code, including each operation of a batch and requests that matched no route',
         seriesBy('code', httpErrorCounts),
@@ -153,7 +158,8 @@ export class Metrics {
         seriesBy('phase', this.#slowCountsByPhase),
       ),
     ]
-    return { metricList, connectionCount: this.#serverStats().connectionCount }
+    const newAccesses = this.#service.auth.accessCounter.takeCounts()
+    return { metricList, newAccesses, connectionCount: this.#serverStats().connectionCount }
   }
 
   /** Counts a complete response that took this many milliseconds. */

@@ -2,6 +2,7 @@
 // `simulate` and `startCluster` serve REST.
 
 import type { Duplex } from 'node:stream'
+import { AccessSeries } from '../../api/metrics/access-series.ts'
 import { type Api, createApi } from '../../api/server.ts'
 import type { Logger } from '../../service/listening.ts'
 import type { Service } from '../../service/service.ts'
@@ -19,9 +20,14 @@ export type Protocol = {
 
 export const restProtocol: Protocol = {
   async serve(options) {
+    const accessSeries = new AccessSeries()
     // Omit the metrics of the Node.js process, because collecting them starts observers that would outlive
     // the test cluster.
-    const gatherMetrics = async () => ({ countersOfServers: [await api.counters()], processMetricsText: '' })
+    const gatherMetrics = async () => {
+      const counters = await api.counters()
+      const accessTotals = accessSeries.add(counters.newAccesses)
+      return { countersOfServers: [counters], accessTotals, processMetricsText: '' }
+    }
     const api: Api = await createApi({ ...options, gatherMetrics })
     return api
   },

@@ -265,7 +265,7 @@ test('a valid traceparent header appears in the response and in the log', async 
 })
 
 test('requests and Redis commands are timed in seconds', async () => {
-  const service = { auth: { accessCounter: { counts: [] } } } as unknown as Service
+  const service = { auth: { accessCounter: { takeCounts: () => [] } } } as unknown as Service
   const metrics = new Metrics(service, () => ({ connectionCount: 0 }) as ServerStats)
   metrics.recordDuration({ method: 'GET', route: 'none', status: 404 }, 2.5)
   metrics.redisRecorder.took('GET', 2.5)
