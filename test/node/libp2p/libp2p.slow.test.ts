@@ -11,7 +11,8 @@ import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { afterEach, describe, expect, test } from 'vitest'
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { frameCrypto } from '../../../src/node/libp2p/cipher.ts'
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { windowBytes } from '../../../src/node/libp2p/send-window.ts'
@@ -255,6 +256,25 @@ describe('libp2p', () => {
     await expect(late.start([])).rejects.toThrow(
       `Cannot listen for peers on ${listen}: another process listens there.`,
     )
+  })
+
+  test('reconnects a link whose cipher fails, as it does after 2^32 frames', async () => {
+    const encrypt = vi.spyOn(frameCrypto, 'chaCha20Poly1305Encrypt')
+    onTestFinished(() => encrypt.mockRestore())
+    const { recorder: a } = await make('a')
+    const { recorder: b } = await make('b')
+    await Promise.all([a.start([b]), b.start([a])])
+    const isAnswered = () =>
+      a.transport.request(b.id, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(5000) }).then(
+        () => true,
+        () => false,
+      )
+    await eventually('a response', isAnswered)
+    encrypt.mockImplementationOnce(() => {
+      throw new Error('The nonces are used up')
+    })
+    await eventually('a response on a new connection', isAnswered)
+    expect(encrypt.mock.results.map(({ type }) => type)).toContain('throw')
   })
 
   test('reconnects a link every time it is cut', async () => {
