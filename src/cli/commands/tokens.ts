@@ -16,7 +16,7 @@ import { readBytes } from '../input.ts'
 import { isPipeOrDevice, isStdout } from '../output.ts'
 import { confirmEmptyPrefix, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
-import { spinUrlsText, storesOfComponent } from './spin-manifest.ts'
+import { type ManifestStores, spinUrlsText, storesOfManifest } from './spin-manifest.ts'
 
 type TokenOptions = ConnectionOptions & { readonly json?: true }
 
@@ -126,8 +126,8 @@ function withGrantFlags(command: Command): Command {
       'grant access to this store, read-only with :read; may be repeated',
       collectRepeatedFlag,
     )
-    .option('--manifest <path>', 'grant the key_value_stores of a --component in this spin.toml')
-    .option('--component <name>', 'the component of --manifest')
+    .option('--manifest <path>', 'grant the key_value_stores of all components in this spin.toml')
+    .option('--component <name>', 'only this component of --manifest')
     .addOption(prefixOption('only keys with this prefix, in every store'))
     .option('--mint', 'allow creating and revoking tokens within its own grants')
     .option('--yes', 'do not ask if a --prefix is empty')
@@ -153,7 +153,7 @@ function addUpdateCommand(tokenCommand: Command): void {
         ? flagErrorOf(options, '--admin, --monitor, --backup, --store or --manifest')
         : missingFlagsError
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
-      const store = await storesToGrant(options)
+      const store = await storesToGrant(options, await manifestStoresOf(options))
       using api = new ApiClient(await connectionOf(options))
       const tokenChanges = hasGrants
         ? { ...permissionsOf({ ...options, store }), ttl }
@@ -171,16 +171,15 @@ function expiryText(name: string, expires: Date | undefined): string {
   return expires === undefined ? `${name} does not expire` : `${name} expires at ${expires.toISOString()}`
 }
 
-async function storesToGrant({
-  manifest,
-  component,
-  store,
-  prefix,
-  secretStdin,
-  yes,
-}: CreateOptions): Promise<readonly string[] | undefined> {
-  const stores =
-    manifest !== undefined && component !== undefined ? await storesOfComponent(manifest, component) : store
+async function manifestStoresOf({ manifest, component }: CreateOptions): Promise<ManifestStores | undefined> {
+  return manifest === undefined ? undefined : storesOfManifest(manifest, component)
+}
+
+async function storesToGrant(
+  { store, prefix, secretStdin, yes }: CreateOptions,
+  manifest: ManifestStores | undefined,
+): Promise<readonly string[] | undefined> {
+  const stores = manifest?.stores ?? store
   // A question would take the secret on standard input for its answer.
   await confirmEmptyPrefix(prefix, {
     effect: `grants every key of ${stores?.join(', ')}`,
@@ -205,18 +204,19 @@ function addCreateCommand(tokenCommand: Command): void {
       helpExample('token create cart --store carts --store prices:read --ttl 90d > cart.token'),
     )
     .action(async (givenName: string | undefined, options: CreateOptions, command: Command) => {
-      const { manifest, component, ttl } = options
+      const { component, ttl } = options
       const name = givenName ?? component
       const flagError = flagErrorOf(options, '--admin, --monitor, --backup, --store, --manifest or --app')
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       if (name === undefined) command.error("error: missing required argument 'name'", { exitCode: 2 })
-      const store = await storesToGrant(options)
+      const manifest = await manifestStoresOf(options)
+      const store = await storesToGrant(options, manifest)
       if (options.secretStdin)
         warnOfIgnoredFlags(command, ['secretFile'], 'the secret comes from standard input')
       const secret = options.secretStdin === true ? await secretFromInput() : undefined
       const connection = await connectionOf(options)
       using api = new ApiClient(connection)
-      if (manifest !== undefined) await warnOfMissingStores(api, store ?? [])
+      if (manifest !== undefined) await warnOfMissingStores(api, manifest.stores)
       const request = { name, ...principalOf({ ...options, store }), ttl, secret }
       const { result, body } = await api.callAdminMethod((admin) => admin.mintToken(request, {}))
       // Take the secret from the SDK's result instead of the response body. The response to a retried request
@@ -225,7 +225,7 @@ function addCreateCommand(tokenCommand: Command): void {
       else print(options, body, `${name} is created`)
       // The URLs go to standard error, because shell scripts read the secret from standard output.
       if (manifest !== undefined && options.json !== true)
-        process.stderr.write(spinUrlsText(store ?? [], connection))
+        process.stderr.write(spinUrlsText(manifest, connection))
     })
 }
 
@@ -234,8 +234,7 @@ function flagErrorOf(
   { admin, monitor, backup, store, manifest, component, prefix, mint, app, user, bot }: CreateOptions,
   tokenTypeFlagsText: string,
 ): string | undefined {
-  if ((manifest === undefined) !== (component === undefined))
-    return '--manifest and --component must be used together'
+  if (manifest === undefined && component !== undefined) return '--component needs --manifest'
   const tokenTypeFlags = [admin, monitor, backup, store, manifest, app].filter((one) => one !== undefined)
   if (tokenTypeFlags.length !== 1) return `a token must have exactly one of ${tokenTypeFlagsText}`
   if ((store ?? manifest) === undefined && (prefix !== undefined || mint === true))

@@ -263,7 +263,7 @@ describe('trivet token and app', () => {
     [['--admin', '--mint'], /need --store/],
     [['--app', 'a'], /needs --user or --bot/],
     [['--store', 's', '--user', 'u'], /need --app/],
-    [['--manifest', 'spin.toml'], /--component must be used together/],
+    [['--component', 'c'], /--component needs --manifest/],
     [['--store', 's', '--manifest', 'spin.toml', '--component', 'c'], /one of --admin/],
   ])('trivet token create rejects conflicting flags: %j', async (flags, message) => {
     const errorMessages: string[] = []

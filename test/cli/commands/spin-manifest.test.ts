@@ -1,11 +1,15 @@
-// Tests reading a component's stores from Spin manifests of both versions, and the errors for invalid
+// Tests reading the stores from Spin manifests of both versions, and the errors for invalid
 // manifests.
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 
-import { spinUrlsText, storesOfComponent } from '../../../src/cli/commands/spin-manifest.ts'
+import {
+  type ManifestStores,
+  spinUrlsText,
+  storesOfManifest,
+} from '../../../src/cli/commands/spin-manifest.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 
 const second = `
@@ -38,20 +42,53 @@ route = "/..."
 id = "about"
 `
 
-async function storesIn(text: string, component: string): Promise<readonly string[]> {
+async function storesIn(text: string, component?: string): Promise<ManifestStores> {
   const path = join(await temporaryDirectory(), 'spin.toml')
   await writeFile(path, text)
-  return storesOfComponent(path, component).catch((error: Error) => {
+  return storesOfManifest(path, component).catch((error: Error) => {
     throw new Error(error.message.replace(path, 'spin.toml'))
   })
 }
 
 it('lists the stores that a component uses, without duplicates, from a spin.toml of manifest version 1 or 2', async () => {
-  expect(await storesIn(second, 'cart')).toEqual(['default', 'user-carts'])
-  expect(await storesIn(first, 'cart')).toEqual(['carts'])
+  expect(await storesIn(second, 'cart')).toEqual({ stores: ['default', 'user-carts'], otherComponents: [] })
+  expect(await storesIn(first, 'cart')).toEqual({ stores: ['carts'], otherComponents: [] })
+})
+
+const several = `
+spin_manifest_version = 2
+[[trigger.http]]
+component = { source = "visits.wasm", key_value_stores = ["visits"] }
+[component.cart]
+key_value_stores = ["carts"]
+[component.checkout]
+key_value_stores = ["default", "carts"]
+[component.about]
+`
+
+it('prints one table for each store of a whole application, and warns if only one component was asked for', async () => {
+  const whole = spinUrlsText(await storesIn(several), { endpoints: [] })
+  expect(whole.match(/(?<=key_value_store\.)\w+/g)).toEqual(['carts', 'default', 'visits'])
+  expect(whole).not.toContain('Warning')
+  const part = await storesIn(several, 'cart')
+  expect(part.stores).toEqual(['carts'])
+  expect(spinUrlsText(part, { endpoints: [] })).toContain(
+    '# Warning: other components use stores too: checkout, trigger.http[0].',
+  )
 })
 
 it.each([
+  [first, '', 'spin.toml has no component ""; its components: cart, about.'],
+  [
+    'spin_manifest_version = 2',
+    undefined,
+    'The application in spin.toml uses no store: add key_value_stores = ["default"].',
+  ],
+  [
+    first.replace('carts', 'USERS'),
+    undefined,
+    `The label "USERS" of the component cart in spin.toml is not a valid store name: grant the stores with --store, and name another store in that label's URL.`,
+  ],
   [second, 'crat', 'spin.toml has no component "crat"; its components: cart, about, broken.'],
   [first, 'crat', 'spin.toml has no component "crat"; its components: cart, about.'],
   [second, 'constructor', 'spin.toml has no component "constructor"; its components: cart, about, broken.'],
@@ -76,13 +113,16 @@ it.each([
 )
 
 it('reports a missing manifest file', async () => {
-  await expect(storesOfComponent('none/spin.toml', 'cart')).rejects.toThrow(
+  await expect(storesOfManifest('none/spin.toml', 'cart')).rejects.toThrow(
     'none/spin.toml does not exist: --manifest must name the spin.toml of an application.',
   )
 })
 
 it('the URLs for a cluster with TLS use TLS, and say how Spin gets the CA', () => {
-  const text = spinUrlsText(['default'], { endpoints: ['https://n1.example.com:7001'] })
+  const text = spinUrlsText(
+    { stores: ['default'], otherComponents: [] },
+    { endpoints: ['https://n1.example.com:7001'] },
+  )
   expect(text).toContain('url = "rediss://default+spin:TOKEN@HOST:PORT"')
   expect(text).toMatch(/^# .*SSL_CERT_FILE/m)
 })
