@@ -39,7 +39,7 @@ export function addDeployCommands(program: Command): void {
     .option('--backup <node>', "set up the daily backup on this node's machine")
     .option('--renew-certificates', 'make new certificates now (default: 30 days before they expire)')
     .option('--overwrite', 'replace files that were edited on a machine, and certificates of another CA')
-    .option('--timeout <duration>', 'how long to wait for each node', '2m')
+    .option('--timeout <duration>', 'how long to wait for a node without progress', '2m')
     .option('--install-only', 'as install.sh does: add no member, and remove no key or secret')
     .addHelpText('after', helpExample('deploy --backup n1'))
     .action(async (selection: readonly string[], flags: DeployFlags) => {

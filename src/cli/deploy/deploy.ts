@@ -39,7 +39,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
       `The node ${id} in deploy.yml is ignored, because cluster.yml does not list it: correct its name, or remove it.`,
     )
   const release = await openRelease({ file: options.package, node: directory.node, scratch })
-  using fleet = new Fleet(directory, options.timeoutMs)
+  using fleet = new Fleet(directory, options.timeoutMs, print)
   await fleet.connect()
   const situation = await situationOf(options, { directory, fleet, release })
   for (const warning of new Set(situation.machines.flatMap(({ wanted }) => wanted.config.warnings ?? [])))

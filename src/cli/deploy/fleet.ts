@@ -15,6 +15,7 @@ import {
   servingCluster,
   withCheckedBackup,
 } from './health.ts'
+import { Patience } from './patience.ts'
 import { Shell } from './ssh.ts'
 
 const pollMs = 500
@@ -22,14 +23,18 @@ const pollMs = 500
 /** Longer than an election and an ordinary start, so that neither is taken for an outage. */
 const settleMs = 10_000
 
+const progressReportIntervalMs = 15_000
+
 export class Fleet implements Disposable {
   readonly #directory: Directory
   readonly #timeoutMs: number
+  readonly #print: (line: string) => void
   readonly #shells = new Map<string, Shell>()
   #machines: readonly Machine[] = []
 
-  /** `timeoutMs` limits each wait. */
-  constructor(directory: Directory, timeoutMs: number) {
+  /** `timeoutMs` limits each wait, and begins again when a node makes progress. */
+  constructor(directory: Directory, timeoutMs: number, print: (line: string) => void) {
+    this.#print = print
     this.#directory = directory
     this.#timeoutMs = timeoutMs
   }
@@ -72,8 +77,9 @@ export class Fleet implements Disposable {
     { wasServing }: { readonly wasServing: boolean },
   ): Promise<void> {
     const { id } = machine
-    for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
+    for (const patience = new Patience(this.#timeoutMs); ; await sleep(pollMs)) {
       const survey = await this.#survey(this.#machines)
+      patience.observe(survey)
       const isReady = survey.get(id)?.state === 'ready'
       const obstacle =
         isReady && this.#directory.adminToken === undefined
@@ -84,15 +90,17 @@ export class Fleet implements Disposable {
       const mayServeUnseen = survey.get(id)?.state === 'silent'
       if (!wasServing && !isReady && !servingCluster(mayServeUnseen ? await this.settledSurvey() : survey))
         return
-      if (performance.now() > deadline) throw new Error(`${id} is not restarted: ${obstacle}.`)
+      if (patience.isOver) throw new Error(`${id} is not restarted: ${obstacle}.`)
     }
   }
 
   /** Rejects with a node's log as soon as its process ends, or when the time is over. */
   async until(goal: 'listening' | 'ready', machines: readonly Machine[]): Promise<void> {
     let first: Survey | undefined
-    for (const deadline = performance.now() + this.#timeoutMs; ; await sleep(pollMs)) {
+    let reportedAt = performance.now()
+    for (const patience = new Patience(this.#timeoutMs); ; await sleep(pollMs)) {
       const survey = await this.#survey(machines)
+      patience.observe(survey)
       first ??= survey
       for (const machine of machines) {
         const invocation = survey.get(machine.id)?.invocation
@@ -101,7 +109,15 @@ export class Fleet implements Disposable {
       }
       const late = machines.filter(({ id }) => !this.#hasReached(goal, survey.get(id)))
       if (late[0] === undefined) return
-      if (performance.now() < deadline) continue
+      if (performance.now() - reportedAt > progressReportIntervalMs) {
+        reportedAt = performance.now()
+        for (const [id, { progress }] of survey)
+          if (progress)
+            this.#print(
+              `  ${id} is not ready yet (${progress.step}: ${Math.round(progress.bytes / 1e6)} MB so far).`,
+            )
+      }
+      if (!patience.isOver) continue
       const lines = late.map(
         ({ id }) => `${id} is not ${goal} after ${this.#timeoutMs / 1000} s. ${survey.get(id)?.reason}`,
       )
@@ -132,7 +148,8 @@ export class Fleet implements Disposable {
 
   /** A node gives its view only while it serves the certificate in its file, so this also awaits a reload. */
   #hasReached(goal: 'listening' | 'ready', health: NodeHealth | undefined): boolean {
-    if (goal === 'listening') return health?.state !== 'silent'
+    // A node that is opening its data has yet to show that it can start, and hears no peer.
+    if (goal === 'listening') return health?.state !== 'silent' && health?.progress?.step !== 'opening'
     return (
       health?.state === 'ready' && (health.view !== undefined || this.#directory.adminToken === undefined)
     )

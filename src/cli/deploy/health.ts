@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../../node/model/addresses.ts'
 import type { ClusterDescription } from '../../protocol/cluster.ts'
-import { joinNames } from '../../protocol/diagnosis.ts'
+import { joinNames, type Progress } from '../../protocol/diagnosis.ts'
 import { type Machine, type NodeSetup, parseVariables } from './facts.ts'
 import { shippedFile } from './local.ts'
 import { base64, type Shell } from './ssh.ts'
@@ -13,6 +13,7 @@ export type NodeHealth = {
   readonly state: 'silent' | 'not-ready' | 'ready'
   /** Why the node is not ready, or gave no `view`. */
   readonly reason?: string | undefined
+  readonly progress?: Progress | undefined
   readonly isTokenRefused?: boolean
   /** The configuration by which the node has answered. */
   readonly setup?: NodeSetup
@@ -65,7 +66,8 @@ export async function probe(shell: Shell, machine: Machine, token: string | unde
     const state = !readiness?.status ? 'silent' : readiness.status === 200 ? 'ready' : 'not-ready'
     const view = cluster?.status === 200 ? cluster.body : undefined
     const isTokenRefused = cluster?.status === 401 || cluster?.status === 403
-    const health = { invocation, state, reason, isTokenRefused, setup, view } as const
+    const progress = readiness?.body.progress
+    const health = { invocation, state, reason, progress, isTokenRefused, setup, view } as const
     if (state !== 'silent' && cluster?.status !== 0) return health
     answers.push(health)
   }
