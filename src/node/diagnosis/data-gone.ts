@@ -21,7 +21,7 @@ export function dataGoneFinding({ id, http }: NodeFacts): SafeFinding {
       ),
       checkStep(
         [id],
-        `If its data directory was only moved within its file system, move it back, and then restart ${id}.`,
+        `If its data directory, or a folder in it, was only moved within its file system, move it back, and then restart ${id}.`,
       ),
       checkStep(
         [id],

@@ -1,11 +1,11 @@
-// Notices that the log of this running node was deleted, moved away or replaced by a copy. Writes to its open
-// files would still succeed, but no later start would find them (rule 1).
+// Notices that the log or the state of this running node was deleted, moved away or replaced by a copy. Writes
+// to its open files would still succeed, but no later start would find them (rule 1).
 
 import type { TrackedPath } from '../../store/disk/disk.ts'
 
 type DeletionDetectorOptions = {
-  /** Returns the file to which the log appends; undefined while the node takes no part in Raft. */
-  readonly logFile: () => TrackedPath | undefined
+  /** Returns the files to which the log and the state append; none while the node takes no part in Raft. */
+  readonly openFiles: () => readonly TrackedPath[]
   /** Called once. */
   readonly onGone: () => void
 }
@@ -26,19 +26,19 @@ export class DeletionDetector {
 
   /** Resolves with `isGone` after a look at the disk. */
   async check(): Promise<boolean> {
-    const path = this.#options.logFile()
-    if (path === undefined) return this.#isGone
-    this.#runningCheck ??= path.isGone()
+    const files = this.#options.openFiles()
+    if (files.length === 0) return this.#isGone
+    this.#runningCheck ??= Promise.all(files.map((file) => file.isGone())).then((all) => all.includes(true))
     const seemsGone = await this.#runningCheck
     this.#runningCheck = undefined
-    // Look again, because the log may have moved on to another file meanwhile.
+    // Look again, because the node may have moved on to other files meanwhile.
     return seemsGone ? this.checkBlocking() : this.#isGone
   }
 
   /** Like `check`, for a failure that cannot wait. */
   checkBlocking(): boolean {
-    const { logFile, onGone } = this.#options
-    if (!this.#isGone && logFile()?.isGoneBlocking() === true) {
+    const { openFiles, onGone } = this.#options
+    if (!this.#isGone && openFiles().some((file) => file.isGoneBlocking())) {
       this.#isGone = true
       onGone()
     }

@@ -6,6 +6,7 @@ import type { AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import { Level } from 'level'
 import { type Clock, realClock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
+import type { TrackedPath } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'
 import { keysSplitAcrossTables } from '../leveldb/legacy/torn-keys.ts'
@@ -13,6 +14,7 @@ import { LevelFormatError } from '../leveldb/level-bytes.ts'
 import { hasChangesInLogs, type RowCallback, scanTables } from '../leveldb/level-scan.ts'
 import { linkLevel } from '../leveldb/link-level.ts'
 import { ManifestFollower } from '../leveldb/manifest-follower.ts'
+import { ManifestTracker } from '../leveldb/manifest-tracker.ts'
 import { PointReads } from '../leveldb/point-reads.ts'
 import type { Row } from './overlay.ts'
 import { ReadWriteLock } from './read-write-lock.ts'
@@ -155,6 +157,8 @@ export type StateLevel = Rows & {
    * memory.
    */
   readonly hasFiles?: true | undefined
+  /** Tells whether another program has deleted, moved or replaced the files. Undefined if there are none. */
+  readonly trackedFiles?: TrackedPath | undefined
   /**
    * Writes the rows in one atomic, synced batch, while no LevelDB snapshot is open. After a failure nothing
    * more may be written.
@@ -291,6 +295,7 @@ type LevelOptions = {
 export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateLevel {
   readonly lock = new ReadWriteLock()
   readonly hasFiles = true
+  readonly trackedFiles = new ManifestTracker()
   readonly tables: LevelTables = {
     bytesIn: ({ first, last }) => (this as unknown as NativeLevel).approximateSize(first, last),
     compact: async (span, shouldContinue) => {
@@ -344,6 +349,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     )
     this.#pointReads = new PointReads(this.#manifest, minBytesForPointReads)
     this.#memtableBytes = writeBufferSize
+    this.hooks.postopen.add(() => this.trackedFiles.start(directory))
   }
 
   pinIterator(range: RowRange): PinnedIterator {
@@ -395,7 +401,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   }
 
   override async close(): Promise<void> {
-    await super.close()
+    await Promise.all([this.trackedFiles.stop(), super.close()])
     await this.#pointReads.closeFiles()
   }
 

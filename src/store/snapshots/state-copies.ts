@@ -53,6 +53,11 @@ export class StateCopies {
     return this.#database.hasFiles === true
   }
 
+  /** Tells whether the state's files are still in their directory. Undefined once the state is closed. */
+  get trackedFiles(): StateLevel['trackedFiles'] {
+    return this.#guard.isClosed ? undefined : this.#database.trackedFiles
+  }
+
   /** Verifies all rows against the digest. See `StateMachine.verifyRows`. */
   async verifyRows(options: VerifyOptions): Promise<VerifiedState> {
     const clock = this.#clock

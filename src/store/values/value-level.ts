@@ -197,6 +197,10 @@ export class ValueLevel extends ValueRows implements StateLevel {
     return this.#database.hasFiles
   }
 
+  get trackedFiles(): StateLevel['trackedFiles'] {
+    return this.#database.trackedFiles
+  }
+
   get tables(): StateLevel['tables'] {
     return this.#database.tables
   }
