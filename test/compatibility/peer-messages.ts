@@ -195,6 +195,10 @@ const messages: Readonly<Record<string, PeerMessage>> = {
       trial: { leader: link.to, bytes: 4, ms: 5 },
     },
   },
+  'status with a report on a snapshot': {
+    ...shortStatus,
+    snapshot: { index: 1, receivedBytes: 2 ** 33, totalBytes: 2 ** 34, isVerifying: false },
+  },
   linkProbe: { type: 'linkProbe', id: 1 },
   'linkProbe of a trial': { type: 'linkProbe', id: 2, filler: 'xx' },
   linkAnswer: { type: 'linkAnswer', id: 2, isTrial: true },
