@@ -105,7 +105,7 @@ function groupOf(place: PlaceInWriteOrder, first: OpenWrite): [OpenWrite, ...Ope
   // The whole group gets the deadline of its first write, and no write should lose more than half of its time.
   const latestDeadline = 2 * first.call.deadline - performance.now()
   let { operations, bytes } = first.work
-  PlaceInWriteOrder.withFollowers([place], ({ backendCall, onFirstInWriteOrder }) => {
+  PlaceInWriteOrder.withDependents([place], ({ backendCall, onFirstInWriteOrder }) => {
     const isQueued = backendCall !== undefined && onFirstInWriteOrder !== undefined
     if (!isQueued) return false
     const write = backendCall as OpenWrite

@@ -3,6 +3,7 @@
 // When a write is called, it takes a place in a queue, behind the unfinished writes that overlap its keys.
 // The write may be sent when those writes have ended, or behind them in one batch, because a node keeps the
 // order within a batch. A write that has waited too long fails. It is never sent ahead of an earlier write.
+// A write that waits directly for another write is a dependent of that write.
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import { queueTimeoutMessage, unsentWriteError } from '../support/failures.ts'
@@ -109,7 +110,7 @@ function lastWriteOf(
 }
 
 function enqueueKeyWrite(writes: LastWrites, key: string, place: PlaceInWriteOrder): void {
-  lastWriteOf(writes, key)?.addFollower(place)
+  lastWriteOf(writes, key)?.addDependent(place)
   writes.byKey.set(key, place)
 }
 
@@ -129,20 +130,24 @@ function enqueueRangeDelete(
   for (const [key, lastWrite] of byKey) {
     if (!key.startsWith(bounds.prefix) || sortableKey(key) < range.from || sortableKey(key) >= range.to)
       continue
-    lastWrite.addFollower(place)
+    lastWrite.addDependent(place)
     byKey.delete(key)
   }
-  for (const lastWrite of byRange.set(range, place)) lastWrite.addFollower(place)
+  for (const lastWrite of byRange.set(range, place)) lastWrite.addDependent(place)
 }
 
 /**
- * Consecutive unconditional increments of one key. Each waits only for those with its own secret, because different
- * secrets share no batch, so a counter of many users would take one write in each round trip.
+ * Consecutive unconditional increments of one key. An increment waits for the earlier increments that have the
+ * same secret, and not for the others. Writes with different secrets cannot share a batch. So in a strict order,
+ * a counter that many users share would advance only once in each round trip.
  */
 class Increments {
   readonly #earlierWrite: PlaceInWriteOrder | undefined
   readonly #places = new Set<PlaceInWriteOrder>()
-  /** The increments from the oldest one without a secret on, each with the function that lets it continue. */
+  /**
+   * The increments that are not ordered yet, oldest first. An increment stays here until its own secret and the
+   * secrets of all earlier increments are known. The map's value is the function that releases the increment.
+   */
   readonly #held = new Map<PlaceInWriteOrder, () => void>()
   readonly #lastBySecret = new Map<string | undefined, PlaceInWriteOrder>()
 
@@ -157,14 +162,14 @@ class Increments {
   add(place: PlaceInWriteOrder): void {
     if (this.#places.has(place)) return
     this.#places.add(place)
-    this.#earlierWrite?.addFollower(place)
+    this.#earlierWrite?.addDependent(place)
     this.#held.set(place, place.hold())
     place.onSecret(() => this.#orderBySecret())
   }
 
   /** Makes a later write wait for all these increments. */
-  addFollower(follower: PlaceInWriteOrder): void {
-    for (const place of this.#places) place.addFollower(follower)
+  addDependent(dependent: PlaceInWriteOrder): void {
+    for (const place of this.#places) place.addDependent(dependent)
   }
 
   remove(place: PlaceInWriteOrder): void {
@@ -176,7 +181,7 @@ class Increments {
   #orderBySecret(): void {
     for (const [place, release] of this.#held) {
       if (place.awaitsSecret) return
-      this.#lastBySecret.get(place.secret)?.addFollower(place)
+      this.#lastBySecret.get(place.secret)?.addDependent(place)
       this.#lastBySecret.set(place.secret, place)
       this.#held.delete(place)
       release()
@@ -205,7 +210,7 @@ export class PlaceInWriteOrder {
   /** The number of earlier writes that this write still waits for directly. */
   #awaitedWriteCount = 0
   /** The places that wait directly for this one. */
-  #followers: PlaceInWriteOrder[] | undefined
+  #dependents: PlaceInWriteOrder[] | undefined
   #hasEnded = false
   #secret: string | undefined
   #secretListeners: (() => void)[] | undefined
@@ -219,30 +224,30 @@ export class PlaceInWriteOrder {
    * writes of the batch to `tryAdd`. Returns the batch's places, oldest first, with those of ended writes
    * between them.
    */
-  static withFollowers(
+  static withDependents(
     heads: readonly PlaceInWriteOrder[],
     tryAdd: (place: PlaceInWriteOrder) => boolean,
   ): PlaceInWriteOrder[] {
     const places = [...heads]
     const awaitedInBatch = new Map<PlaceInWriteOrder, number>()
     for (const place of places) {
-      for (const follower of place.#followers ?? []) {
-        const count = (awaitedInBatch.get(follower) ?? 0) + 1
-        if (count < follower.#awaitedWriteCount) awaitedInBatch.set(follower, count)
-        else if (follower.#hasEnded || tryAdd(follower)) places.push(follower)
+      for (const dependent of place.#dependents ?? []) {
+        const count = (awaitedInBatch.get(dependent) ?? 0) + 1
+        if (count < dependent.#awaitedWriteCount) awaitedInBatch.set(dependent, count)
+        else if (dependent.#hasEnded || tryAdd(dependent)) places.push(dependent)
       }
     }
     return places.sort((one, other) => one.placeNumber - other.placeNumber)
   }
 
-  /** Finds the places of a batch, as `withFollowers` returned it, that any of `waiters` waits for, also indirectly. */
+  /** Finds the places of a batch, as `withDependents` returned it, that any of `waiters` waits for, also indirectly. */
   static awaitedBy(
     waiters: ReadonlySet<PlaceInWriteOrder>,
     batch: readonly PlaceInWriteOrder[],
   ): Set<PlaceInWriteOrder> {
     const awaited = new Set<PlaceInWriteOrder>()
     for (const place of [...batch].reverse())
-      if (place.#followers?.some((follower) => waiters.has(follower) || awaited.has(follower)))
+      if (place.#dependents?.some((dependent) => waiters.has(dependent) || awaited.has(dependent)))
         awaited.add(place)
     return awaited
   }
@@ -252,8 +257,8 @@ export class PlaceInWriteOrder {
     return this.#awaitedWriteCount === 0
   }
 
-  get hasFollowers(): boolean {
-    return this.#followers !== undefined
+  get hasDependents(): boolean {
+    return this.#dependents !== undefined
   }
 
   get secret(): string | undefined {
@@ -280,18 +285,18 @@ export class PlaceInWriteOrder {
   }
 
   /** Makes a later write wait for this place, unless this place has left the queue. */
-  addFollower(follower: PlaceInWriteOrder): void {
+  addDependent(dependent: PlaceInWriteOrder): void {
     const hasLeft = this.#hasEnded && this.isFirstInWriteOrder
-    if (hasLeft || follower === this || this.#followers?.at(-1) === follower) return
-    this.#followers ??= []
-    this.#followers.push(follower)
-    follower.#awaitedWriteCount += 1
+    if (hasLeft || dependent === this || this.#dependents?.at(-1) === dependent) return
+    this.#dependents ??= []
+    this.#dependents.push(dependent)
+    dependent.#awaitedWriteCount += 1
   }
 
   /** Makes the write wait, as for one more earlier write, until the returned function is called. */
   hold(): () => void {
     const placeAhead = new PlaceInWriteOrder(() => {})
-    placeAhead.addFollower(this)
+    placeAhead.addDependent(this)
     return () => placeAhead.leave()
   }
 
@@ -311,17 +316,17 @@ export class PlaceInWriteOrder {
 
   #release(placesToRelease: PlaceInWriteOrder[]): void {
     this.#removeFromWriteOrder()
-    if (this.#followers === undefined) return
-    for (const follower of this.#followers) {
-      follower.#awaitedWriteCount -= 1
-      if (!follower.isFirstInWriteOrder) continue
-      if (follower.#hasEnded) placesToRelease.push(follower)
+    if (this.#dependents === undefined) return
+    for (const dependent of this.#dependents) {
+      dependent.#awaitedWriteCount -= 1
+      if (!dependent.isFirstInWriteOrder) continue
+      if (dependent.#hasEnded) placesToRelease.push(dependent)
       // The next write is notified in a microtask. This write may have been part of a batch, and the other
       // writes of that batch should get their responses first.
-      else if (follower.onFirstInWriteOrder !== undefined)
-        void Promise.resolve().then(() => follower.onFirstInWriteOrder?.())
+      else if (dependent.onFirstInWriteOrder !== undefined)
+        void Promise.resolve().then(() => dependent.onFirstInWriteOrder?.())
     }
-    this.#followers = undefined
+    this.#dependents = undefined
   }
 }
 

@@ -18,13 +18,17 @@ export type BatchedAttempt = Attempt & { readonly call: { readonly request: Batc
  * Begins an attempt of a queued write, with the endpoint and the secret of `first`. Returns undefined if the
  * write cannot be sent in that request, whose session is `sessionId`.
  */
-export type StartFollower = (call: Call, first: Attempt, sessionId: string | undefined) => Attempt | undefined
+export type StartDependent = (
+  call: Call,
+  first: Attempt,
+  sessionId: string | undefined,
+) => Attempt | undefined
 
 export class Batch {
   readonly attempts: BatchedAttempt[] = []
   /** The attempts of the writes that follow earlier writes of their keys in this batch. */
-  readonly followers: BatchedAttempt[] = []
-  /** The places of the writes, oldest first, if the batch has followers. */
+  readonly dependents: BatchedAttempt[] = []
+  /** The places of the writes, oldest first, if the batch has dependents. */
   #places: readonly PlaceInWriteOrder[] = []
   #session: SessionSequenceNumber | undefined
   #keyedTouches: KeyedTouches | undefined
@@ -45,8 +49,8 @@ export class Batch {
    * Adds the queued writes that wait only for writes of this batch (`safety.md`, rule 18), until the batch
    * has `maxCalls` calls or is full.
    */
-  addFollowers(
-    start: StartFollower,
+  addDependents(
+    start: StartDependent,
     {
       maxCalls,
       maxBytes,
@@ -54,10 +58,10 @@ export class Batch {
     }: { readonly maxCalls: number; readonly maxBytes: number; readonly isNodeOlder: boolean },
   ): void {
     const [first, second] = this.attempts
-    if (first === undefined || !this.attempts.some(({ call }) => call.place?.hasFollowers)) return
+    if (first === undefined || !this.attempts.some(({ call }) => call.place?.hasDependents)) return
     if (isNodeOlder && needsOrderedBatch(first.call)) return
     const heads = this.attempts.flatMap(({ call }) => call.place ?? [])
-    this.#places = PlaceInWriteOrder.withFollowers(heads, ({ backendCall }) => {
+    this.#places = PlaceInWriteOrder.withDependents(heads, ({ backendCall }) => {
       const call = backendCall as Call | undefined
       const work = call?.request.work
       if (call === undefined || work === undefined || (isNodeOlder && needsOrderedBatch(call))) return false
@@ -71,7 +75,7 @@ export class Batch {
       const attempt = start(call, first, this.#session?.sessionId) as BatchedAttempt | undefined
       if (attempt === undefined) return false
       this.#add(attempt)
-      this.followers.push(attempt)
+      this.dependents.push(attempt)
       return true
     })
     this.attempts.sort(

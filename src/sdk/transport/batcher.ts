@@ -10,7 +10,7 @@ import {
   Batch,
   type BatchedAttempt,
   needsOrderedBatch,
-  type StartFollower,
+  type StartDependent,
   unbatchedRequestOf,
 } from './batch.ts'
 import type { BatchSize } from './batch-size.ts'
@@ -75,15 +75,15 @@ type BatchQueue = {
 /** Sends operations. A single operation uses its own REST route, and several use `POST /v1/batch`. */
 export class Batcher {
   readonly #sendRequest: SendRequest
-  readonly #startFollower: StartFollower
+  readonly #startDependent: StartDependent
   readonly #batchSize: BatchSize
   #olderNodeUntil = 0
   readonly #queues = new Set<BatchQueue>()
   #lastQueue: BatchQueue | undefined
 
-  constructor(sendRequest: SendRequest, startFollower: StartFollower, batchSize: BatchSize) {
+  constructor(sendRequest: SendRequest, startDependent: StartDependent, batchSize: BatchSize) {
     this.#batchSize = batchSize
-    this.#startFollower = startFollower
+    this.#startDependent = startDependent
     this.#sendRequest = sendRequest
   }
 
@@ -192,12 +192,12 @@ export class Batcher {
     if (first === undefined) return
     const batch = new Batch(heads)
     try {
-      batch.addFollowers(this.#startFollower, {
+      batch.addDependents(this.#startDependent, {
         maxCalls,
         maxBytes: this.#batchSize.maxBytes,
         isNodeOlder: this.#isNodeOlder,
       })
-      if (batch.attempts.at(-1)?.call.place?.hasFollowers)
+      if (batch.attempts.at(-1)?.call.place?.hasDependents)
         void this.#batchSize.measureDistance(first.endpoint, batch.bytes)
       const { request } = first.call
       const isAlone = batch.attempts.length === 1
@@ -259,7 +259,7 @@ export class Batcher {
    * also refuses the field `ordered`, and then gets the calls that need this field one by one.
    */
   async #sendInParts(heads: readonly BatchedAttempt[], batch: Batch, refusal: HttpResponse): Promise<void> {
-    for (const follower of batch.followers) follower.endAsDeferred()
+    for (const dependent of batch.dependents) dependent.endAsDeferred()
     if (readNodeError(refusal)?.field === 'ordered') {
       this.#olderNodeUntil = performance.now() + olderNodeMemoryMs
       for (const head of heads) this.#enqueue(head)

@@ -61,7 +61,7 @@ it.each([1, 2, 3])(
       for (const write of queue)
         if ((write.hasEnded || mayJoin(write.place)) && awaitedBy(write).every((one) => batch.includes(one)))
           batch.push(write)
-      const places = PlaceInWriteOrder.withFollowers(
+      const places = PlaceInWriteOrder.withDependents(
         firsts.map(({ place }) => place).filter(mayJoin),
         mayJoin,
       )
