@@ -75,12 +75,13 @@ export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   ? {}
   : { 'User-Agent': userAgent, 'Accept-Encoding': 'identity' }
 
+/**
+ * The reader of a stream ends it by cancelling the body, and never by aborting the request. An abort would reject
+ * the read of each clone of the response, and a logger that does not catch that error would end the process.
+ * So the connection stays open until every clone is cancelled too.
+ */
 export function createFetchExchange(fetch: Fetch): HttpExchangeFunction {
-  return async (url, { method, headers, body, cancellation, onHeaders, streamsResponse }) => {
-    // A listing ends by itself. Aborting it would reject the read of a clone, which a logger may not catch.
-    const isEndless = headers['Accept'] === 'text/event-stream'
-    const streamAborter = isEndless ? aborterFollowing(cancellation) : undefined
-    const { signal } = streamAborter ?? cancellation
+  return async (url, { method, headers, body, cancellation: { signal }, onHeaders, streamsResponse }) => {
     const bodyOption = body === undefined ? {} : { body }
     const response = await fetch(url, { ...fetchDefaults, method, headers, signal, ...bodyOption })
     onHeaders()
@@ -90,44 +91,13 @@ export function createFetchExchange(fetch: Fetch): HttpExchangeFunction {
         status: response.status,
         headers: response.headers,
         body: new Uint8Array(0),
-        stream: streamAborter ? abortingOnCancel(response.body, streamAborter) : response.body,
+        stream: response.body,
       }
     }
     const bytes = new Uint8Array(await response.arrayBuffer())
     if (bytes.length > 0) checkDecodedByFetch(response.headers)
     return { status: response.status, headers: response.headers, body: bytes }
   }
-}
-
-function aborterFollowing(cancellation: Cancellation): AbortController {
-  const aborter = new AbortController()
-  const abort = () => aborter.abort(cancellation.signal.reason)
-  if (cancellation.aborted) abort()
-  else cancellation.onAbort(abort)
-  return aborter
-}
-
-/**
- * Aborts the request when its body is cancelled. Cancelling alone closes no connection while a clone of the
- * response exists, as under msw or a request logger.
- */
-function abortingOnCancel(body: BodyStream, aborter: AbortController): BodyStream {
-  const reader = body.getReader()
-  return new ReadableStream(
-    {
-      pull: async (controller) => {
-        const { done, value } = await reader.read()
-        if (done) controller.close()
-        else controller.enqueue(value)
-      },
-      cancel: () => {
-        // Neither awaited nor reported, because it waits for the clones, and may then fail with the abort.
-        reader.cancel().catch(() => {})
-        aborter.abort()
-      },
-    },
-    { highWaterMark: 0 },
-  )
 }
 
 /**

@@ -136,26 +136,24 @@ describe.each(Object.entries(exchanges))('an HTTP request that is sent %s', (_, 
   })
 })
 
-it('a cancelled watch closes its connection, even if fetch has cloned the response', async () => {
+it('a cancelled watch closes its connection once the clone of its response is cancelled too', async () => {
   const closed = Promise.withResolvers<void>()
   const url = await serve((_, response) => response.once('close', closed.resolve).write('event'))
-  let clonedText: Promise<string> | undefined
+  let clone: Response | undefined
   const exchange = createFetchExchange(async (url, init) => {
     const response = await fetch(url, init)
-    clonedText = response
-      .clone()
-      .text()
-      .catch(() => 'ended')
+    clone = response.clone()
     return response
   })
   const headers = { Accept: 'text/event-stream' }
   const { stream } = await exchange(`${url}/`, request({ streamsResponse: true, headers }))
-  for await (const _ of stream ?? []) break
-  await closed.promise
-  expect(await clonedText).toBe('ended')
+  await Promise.all([stream?.cancel(), clone?.body?.cancel(), closed.promise])
 })
 
-it('a cancelled listing leaves a clone of its response readable', async () => {
+it.each([
+  ['listing', {}],
+  ['watch', { Accept: 'text/event-stream' }],
+])('a cancelled %s leaves a clone of its response readable', async (_, headers) => {
   const cancelled = Promise.withResolvers<void>()
   const url = await serve((_, response) => {
     response.write('first ')
@@ -167,7 +165,7 @@ it('a cancelled listing leaves a clone of its response readable', async () => {
     clonedText = response.clone().text()
     return response
   })
-  const { stream } = await exchange(`${url}/`, request({ streamsResponse: true }))
+  const { stream } = await exchange(`${url}/`, request({ streamsResponse: true, headers }))
   void stream?.cancel()
   cancelled.resolve()
   expect(await clonedText).toBe('first last')
