@@ -90,7 +90,8 @@ export function addDataCommands(program: Command): void {
         return command.error('error: give either a key, or a --prefix that is not empty', { exitCode: 2 })
       if (dryRun) command.error('error: --dry-run needs --prefix', { exitCode: 2 })
       return withStoreOf(options, async (store) => {
-        const deleteResult = await store.delete(key, { ifRevision: options.ifRevision })
+        const { ifRevision } = options
+        const deleteResult = await store.delete(key, ifRevision === undefined ? {} : { ifRevision })
         print(
           options,
           deleteResult,

@@ -91,7 +91,8 @@ async function revertAllPrefixes(
     earlierCounts = zeroUndoCounts,
   ) =>
     store.revert({
-      ...{ key, prefix, all, to, by, includeMinted, asOf, includeExpired, dryRun },
+      ...{ key, prefix, all, to, includeMinted, asOf, includeExpired, dryRun },
+      ...(by !== undefined && { by }),
       onProgress: (keys, counts) => onProgress(keys, addCounts(earlierCounts, counts)),
     })
   let result = await revertPrefix(firstPrefix, flags)

@@ -81,10 +81,10 @@ export function restoreStoreFromBackup(
       if (!dryRun && writtenCount > 1000) progress.show(`restored ${keysText(writtenCount)}`, undefined)
     }
     for (const prefix of disjointPrefixes(flags.prefix)) {
-      const options = { from, prefix, ifAbsent, includeExpired, dryRun, onProgress }
+      const options = { from, ifAbsent, includeExpired, dryRun, onProgress }
       const prefixResult = await (targetExists || !dryRun
-        ? client.store(targetStore).restore(readChunks, options)
-        : planForNewStore(readChunks, options, clusterTimeOf(await client.me())))
+        ? client.store(targetStore).restore(readChunks, prefix === '' ? options : { ...options, prefix })
+        : planForNewStore(readChunks, { ...options, prefix }, clusterTimeOf(await client.me())))
       progress.finish()
       if (
         prefix !== '' &&

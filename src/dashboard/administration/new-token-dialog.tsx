@@ -47,7 +47,7 @@ export function NewTokenDialog({
     if (root === undefined) throw new Error('There is no store to grant: create one first.')
     const fullPrefix = root.prefix + prefix
     const access = mayWrite && root.mayWrite ? 'read-write' : 'read'
-    return { stores: [{ store: root.store, access, prefix: fullPrefix === '' ? undefined : fullPrefix }] }
+    return { stores: [{ store: root.store, access, ...(fullPrefix !== '' && { prefix: fullPrefix }) }] }
   }
   return (
     <Confirmation

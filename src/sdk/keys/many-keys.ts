@@ -18,7 +18,7 @@ import {
   type SetOperation,
   setOperation,
 } from '../model/operations.ts'
-import { checkOptions } from '../model/options.ts'
+import { checkOptions, warnOfEmptyBounds } from '../model/options.ts'
 import type { EntryWithoutReaders, OperationResult } from '../model/results.ts'
 import type {
   CallOptions,
@@ -185,7 +185,7 @@ export async function deleteRange(
   )
 }
 
-/** Throws `invalid-request` for a range without a bound, unless it has `all`. */
+/** Throws `invalid-request` for a range without a bound, and warns of an empty bound, unless it has `all`. */
 export function boundsOf(range: Range): KeyBounds {
   if (typeof range !== 'object' || range === null) {
     throw new TrivetError('invalid-request', 'A range must be { prefix, start, end } or { all: true }', {
@@ -198,7 +198,11 @@ export function boundsOf(range: Range): KeyBounds {
     start: checkUnicode(range.start ?? '', 'start'),
     end: checkUnicode(range.end ?? '', 'end'),
   }
-  if (Object.values(bounds).some((bound) => bound !== '') || range.all === true) return bounds
+  if (range.all === true) return bounds
+  if (Object.values(bounds).some((bound) => bound !== '')) {
+    warnOfEmptyBounds('deleteRange', range, ['prefix', 'start', 'end'])
+    return bounds
+  }
   throw new TrivetError(
     'invalid-request',
     'A range must have a prefix, start or end; pass { all: true } to delete every key',

@@ -5,7 +5,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import { toMilliseconds } from '../support/duration.ts'
 import { isInstance } from '../support/runtime.ts'
-import { checkOptions } from './options.ts'
+import { checkOptions, refuseDeleteGuards } from './options.ts'
 import type { Bytes, ContentOptions, NewExpiry, SetOptions, Ttl, Value, WriteOptions } from './types.ts'
 
 type KeyAddress = { readonly store: string; readonly key: string }
@@ -115,12 +115,7 @@ export const op = {
     checkOptions('a set in a transaction', options)
     return recordStoreHandle(store, setOperation(store, key, jsonText(key, value), options, jsonType))
   },
-  delete: (store: StoreOrTyped, key: string): DeleteOperation =>
-    recordStoreHandle(store, {
-      op: 'delete',
-      store: storeNameOf(underlyingStoreOf(store)),
-      key: checkKey(fullKey(store, key)),
-    }),
+  delete: deleteOperation as (store: StoreOrTyped, key: string) => DeleteOperation,
   /**
    * Adds `delta` to a counter, like `Store.increment`. `ttl` and `expires` apply only if this creates the
    * key.
@@ -139,17 +134,7 @@ export const op = {
     return recordStoreHandle(store, touchOperation(store, key, expiry))
   },
   /** Deletes every key that begins with the prefix, which must not be empty. */
-  deletePrefix: (store: StoreName, prefix: string): DeletePrefixOperation => {
-    if (prefix !== '')
-      return recordStoreHandle(store, {
-        op: 'deletePrefix',
-        store: storeNameOf(store),
-        prefix: checkUnicode(prefix, 'prefix'),
-      })
-    throw new TrivetError('invalid-request', 'The prefix of deletePrefix must not be empty', {
-      field: 'prefix',
-    })
-  },
+  deletePrefix: deletePrefixOperation as (store: StoreName, prefix: string) => DeletePrefixOperation,
 } as const
 
 /**
@@ -207,6 +192,29 @@ export function setOperation(
     contentType: contentType === fallbackContentType ? contentType : checkContentType(contentType),
   } as const
   return withExpiry(operation, options)
+}
+
+/** The type of `op.delete` hides `options`, so that the compiler refuses them too. */
+function deleteOperation(store: StoreOrTyped, key: string, options?: unknown): DeleteOperation {
+  refuseDeleteGuards(options)
+  return recordStoreHandle(store, {
+    op: 'delete',
+    store: storeNameOf(underlyingStoreOf(store)),
+    key: checkKey(fullKey(store, key)),
+  })
+}
+
+function deletePrefixOperation(store: StoreName, prefix: string, options?: unknown): DeletePrefixOperation {
+  refuseDeleteGuards(options)
+  if (prefix !== '')
+    return recordStoreHandle(store, {
+      op: 'deletePrefix',
+      store: storeNameOf(store),
+      prefix: checkUnicode(prefix, 'prefix'),
+    })
+  throw new TrivetError('invalid-request', 'The prefix of deletePrefix must not be empty', {
+    field: 'prefix',
+  })
 }
 
 export function incrementOperation(

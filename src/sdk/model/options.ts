@@ -174,7 +174,8 @@ const trivetNameByForeignName = new Map(
  * new field names, which would otherwise fill the log and `warnedNames`.
  */
 const maxWarnings = 100
-const warnedNames = new Set<string>()
+/** What the process has warned of. Tests that share a process clear it. */
+export const warnedNames = new Set<string>()
 
 type OptionNamesOf<Options> = Options extends unknown ? keyof Options : never
 
@@ -230,6 +231,42 @@ export function rangeOptionsOf<Options extends { readonly prefix?: unknown }>(
   )
 }
 
+/**
+ * Warns of each of these options that is named but empty, because a lost argument then makes the call cover more
+ * keys. The call is not refused, because its caller may mean no bound.
+ */
+export function warnOfEmptyBounds<Options extends object>(
+  call: string,
+  options: Options,
+  names: readonly (keyof Options & string)[],
+): void {
+  for (const name of names) {
+    if (!(name in Object(options)) || (options[name] ?? '') !== '') continue
+    const subject = `The option ${name} of ${call}`
+    const value = options[name] === '' ? 'empty' : options[name]
+    warnOnce(subject, `${subject} is ${value}, so it restricts nothing; leave it out if you mean that`)
+  }
+}
+
+/** The options that are meant to keep a delete from taking effect, each with what a transaction uses instead. */
+const adviceByDeleteGuard = {
+  ifRevision: 'use check.revision, or compare the revision inside transact',
+  dryRun: 'use deleteRange for a dry run',
+}
+
+/**
+ * A delete in a transaction has no options, but a caller without TypeScript may pass some. Throws
+ * `invalid-request` if ignoring them could delete a key that the caller wants to keep.
+ */
+export function refuseDeleteGuards(options: unknown): void {
+  if (options === undefined) return
+  for (const [field, advice] of Object.entries(adviceByDeleteGuard)) {
+    if ((Object(options)[field] ?? false) === false) continue
+    const message = `${field} is not an option of a delete in a transaction; ${advice}`
+    throw new TrivetError('invalid-request', message, { field })
+  }
+}
+
 function reportUnknownOption(call: CallName, name: string, value: unknown): void {
   if (value === undefined || value === null) return
   const isTrivetOption = trivetOptionNames.has(normalizeName(name))
@@ -245,7 +282,8 @@ function reportUnknownOption(call: CallName, name: string, value: unknown): void
       field: name,
     })
   }
-  warnOnce(name, `${name} is not an option of ${call}, and is ignored; ${validOptionsText}`)
+  if (warnedNames.size < maxWarnings)
+    warnOnce(name, `${name} is not an option of ${call}, and is ignored; ${validOptionsText}`)
 }
 
 /**
@@ -260,7 +298,7 @@ function reportNonObjectOptions(call: CallName, options: unknown): void {
 }
 
 function warnOnce(name: string, message: string): void {
-  if (warnedNames.has(name) || warnedNames.size >= maxWarnings) return
+  if (warnedNames.has(name)) return
   warnedNames.add(name)
   // biome-ignore lint/suspicious/noConsole: the one way to warn that every runtime has
   console.warn(`Trivet: ${message}`)

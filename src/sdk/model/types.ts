@@ -204,7 +204,8 @@ export type NewEntry = {
 
 /**
  * The keys that begin with a prefix, or lie between two keys, or both. A range without a bound needs
- * `all: true`, so that no store is emptied by mistake.
+ * `all: true`, so that no store is emptied by mistake. A bound that is named but empty or undefined counts as
+ * absent, so more keys are deleted. Without `all: true`, that causes a warning.
  */
 export type Range = Pick<KeysOptions, 'prefix' | 'start' | 'end'> & { readonly all?: true | undefined }
 

@@ -21,7 +21,7 @@ import {
   requireList,
   withJsonContentType,
 } from '../model/operations.ts'
-import { checkOptions, rangeOptionsOf } from '../model/options.ts'
+import { checkOptions, rangeOptionsOf, warnOfEmptyBounds } from '../model/options.ts'
 import type {
   DeleteManyOptions,
   DeleteOptions,
@@ -116,8 +116,11 @@ export class TypedStore<Input, Output = Input> {
   readonly #store: BaseStore
   readonly #schema: StandardSchema<Input, Output>
   readonly #prefix: string
+  readonly #options: TypedOptions
 
-  constructor(store: BaseStore, schema: StandardSchema<Input, Output>, { prefix = '' }: TypedOptions = {}) {
+  constructor(store: BaseStore, schema: StandardSchema<Input, Output>, options: TypedOptions = {}) {
+    const { prefix = '' } = options
+    this.#options = options
     this.#store = store
     this.#schema = schema
     this.#prefix = prefix
@@ -292,6 +295,7 @@ export class TypedStore<Input, Output = Input> {
     options: TypedRangeOptions = {},
   ): Promise<{ readonly revision: number; readonly deleted: number }> {
     const bounds = boundsOf(range)
+    warnOfEmptyBounds('a typed store that deletes a range', this.#options, ['prefix'])
     for (const optionSource of [range, options])
       checkOptions<'deleteRange of a typed store', typeof range>('deleteRange of a typed store', optionSource)
     const { signal = range.signal, atomic = range.atomic ?? true } = options

@@ -1,13 +1,17 @@
 // How calls treat options that they do not support, and what `connect` takes from the environment.
 
-import { afterEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { connect, op } from '../../../src/sdk/index.ts'
+import { warnedNames } from '../../../src/sdk/model/options.ts'
 import { fakeStore, inHours } from '../../support/fake-cluster.ts'
 
 const { client, store, server } = await fakeStore()
 
 /** Casts options to what an application without TypeScript could pass. */
 const untyped = (options: unknown) => options as never
+
+const withExtraArgument = (call: (store: string, key: string, extra: unknown) => unknown, extra: unknown) =>
+  call('default', 'k', extra)
 
 afterEach(() => {
   vi.unstubAllEnvs()
@@ -38,6 +42,13 @@ describe('an unsupported option', () => {
     ['watch', (options) => store.watch(options), { startRevision: 3 }],
     ['lock', (options) => store.lock('k', options), { timeout: '1s' }],
     ['op.set', (options) => op.set(store, 'k', '', options), { ifRevision: 3 }],
+    ['op.delete', (options) => withExtraArgument(op.delete, options), { ifRevision: 3 }],
+    ['op.deletePrefix', (options) => withExtraArgument(op.deletePrefix, options), { dryRun: true }],
+    [
+      'tx.delete',
+      (options) => client.transact((tx) => withExtraArgument(tx.delete, options)),
+      { ifRevision: 0 },
+    ],
     ['transact', (options) => client.transact(() => {}, options), { dryRun: true }],
     ['commit', (options) => client.transaction().commit(options), { dryRun: true }],
     ['dropStore', (options) => client.dropStore('default', options), { dryRun: true }],
@@ -71,6 +82,62 @@ describe('an unsupported option', () => {
     await store.set('k', 'v', untyped({ requestedBy: 'ann' }))
     expect(await store.getText('k', untyped({ requestedBy: 'ann' }))).toBe('v')
     expect(warn.mock.calls).toEqual([[expect.stringContaining('requestedBy is not an option of set')]])
+  })
+})
+
+it.each([3, null, { ttl: '1h' }, { ifRevision: undefined, dryRun: false }])(
+  'a delete in a transaction ignores the harmless argument %j',
+  (extra) => expect(withExtraArgument(op.delete, extra)).toEqual(op.delete('default', 'k')),
+)
+
+describe('a bound that is named but empty', () => {
+  const anything = {
+    '~standard': { version: 1, vendor: 'test', validate: (value: unknown) => ({ value }) },
+  } as const
+  /** An aborted call shows that the warning comes before the first request. */
+  const signal = AbortSignal.abort()
+  const aborted = (call: Promise<unknown>) => expect(call).rejects.toBe(signal.reason)
+
+  beforeEach(() => warnedNames.clear())
+
+  it('is not confused with a bound that is left out, or with all: true', async () => {
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+    await store.deleteRange({ start: 'log/' }, { atomic: false })
+    await store.deleteRange({ prefix: '', all: true })
+    await store.typed(anything).deleteRange({ prefix: 'log/' })
+    await store.list({ prefix: '', end: undefined })
+    await aborted(store.restore(new Blob(), { signal }))
+    await aborted(store.revert({ all: true, prefix: undefined, to: 1, signal }))
+    await client.mintToken({ name: 'whole', stores: [{ store: 'default' }] })
+    await client.updateToken('whole', { stores: ['default'] })
+    expect(warn).not.toHaveBeenCalled()
+  })
+
+  it.each<[string, () => Promise<unknown>]>([
+    ['end of deleteRange is undefined', () => store.deleteRange({ start: 'log/', end: undefined })],
+    ['start of deleteRange is null', () => store.deleteRange({ prefix: 'log/', start: untyped(null) })],
+    ['prefix of deleteRange is empty', () => store.typed(anything).deleteRange({ prefix: '', end: 'm' })],
+    [
+      'prefix of a typed store',
+      () => store.typed(anything, { prefix: undefined }).deleteRange({ all: true }),
+    ],
+    ['ifRevision of delete', () => store.delete('k', { ifRevision: undefined })],
+    ['prefix of restore is empty', () => aborted(store.restore(new Blob(), { prefix: '', signal }))],
+    ['by of revert is undefined', () => aborted(store.revert({ all: true, to: 1, by: undefined, signal }))],
+    [
+      'prefix of a grant of mintToken',
+      () => aborted(client.mintToken({ name: 'a', stores: [{ store: 'default', prefix: '' }] }, { signal })),
+    ],
+    [
+      'prefix of a grant of updateToken',
+      () =>
+        aborted(client.updateToken('a', { stores: [{ store: 'default', prefix: undefined }] }, { signal })),
+    ],
+  ])('causes one warning, and no refusal: %s', async (text, call) => {
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+    await call()
+    await call()
+    expect(warn.mock.calls).toEqual([[expect.stringContaining(text)]])
   })
 })
 

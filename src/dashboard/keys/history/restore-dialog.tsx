@@ -26,9 +26,12 @@ export function RestoreDialog({
       title={`Restore keys into ${store}`}
       submitLabel="Restore"
       run={(options) =>
-        client
-          .store(store)
-          .restore(file ?? new Blob(), { ...options, from: storeInBackup.trim(), prefix, ifAbsent })
+        client.store(store).restore(file ?? new Blob(), {
+          ...options,
+          from: storeInBackup.trim(),
+          ...(prefix !== '' && { prefix }),
+          ifAbsent,
+        })
       }
     >
       <label>

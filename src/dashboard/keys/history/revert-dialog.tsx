@@ -23,7 +23,7 @@ export function RevertDialog({
   const [by, setBy] = useState(initialFields.by)
   // Removes thousands separators, because the user may paste a revision as the dashboard shows it.
   const targetPoint = to.trim().replace(/^\d{1,3}(,\d{3})+$/, (digits) => digits.replaceAll(',', ''))
-  const selection = { prefix, all: prefix === '', by: by.trim() || undefined }
+  const selection = { prefix, all: prefix === '', ...(by.trim() !== '' && { by: by.trim() }) }
   return (
     <UndoDialog<RevertResult>
       {...dialogProps}
