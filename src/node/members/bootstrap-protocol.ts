@@ -143,7 +143,7 @@ type ProbeResult =
 /**
  * What several probes have shown about a peer. `unsure` means that there were too few probes. `silent` means
  * that the peer accepts connections but never responds. A node is silent while it starts on a busy machine. A
- * member of the old version `7472c3c` is also silent towards non-members.
+ * member of the first release of 0.1.0 is also silent towards non-members.
  */
 type ProbeConclusion = Exclude<ProbeResult, { type: 'unanswered' }> | { readonly type: 'unsure' | 'silent' }
 

@@ -7,8 +7,8 @@
 export const commandVersion = 11
 
 /**
- * The command version of the previous release. A cluster that is bootstrapped with `--hold-upgrade` starts at
- * this version.
+ * The last released command version below `commandVersion`. It may be several releases old, because not every
+ * release adds one. A cluster that is bootstrapped with `--hold-upgrade` starts at this version.
  */
 export const previousCommandVersion = 10
 
