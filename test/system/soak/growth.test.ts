@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { type GrowthRule, isFailure, judgeGrowth, minJudgedSeconds, type Point } from './growth.ts'
-import { judgeMeasures, type RunRecord, survivor } from './measures.ts'
+import { judgeMeasures, projectFiles, type RunRecord, survivor } from './measures.ts'
 
 type Shape = (minute: number) => number
 
@@ -116,4 +116,27 @@ it('the soak test reports a growing heap only for the one node that it never res
   }
   expect(growingAt(survivor)).toHaveLength(1)
   expect(growingAt('n2')).toEqual([])
+})
+
+describe('the projection of files to a year', () => {
+  it.each<[string, 'manifest' | 'nodeLog', Shape, boolean]>([
+    ['fails a file that grows by 2 MiB a day', 'manifest', (minute) => minute / 720, false],
+    ['passes a file that grows by 1 MiB a day', 'manifest', (minute) => minute / 1440, true],
+    ['passes a file that is replaced now and then', 'manifest', sawtooth, true],
+    ['passes a file that grew once', 'manifest', (minute) => (minute > 50 ? 9 : 1), true],
+    ['fails a file that was not measured', 'manifest', () => Number.NaN, false],
+    ['passes a file that is still below its bound', 'nodeLog', (minute) => minute, true],
+    ['fails a file that has grown past its bound', 'nodeLog', (minute) => 3 * minute, false],
+  ])('%s', (_, kind, shape, fits) => {
+    const empty = { log: 0, levelDb: 0, manifest: 0, levelDbLog: 0, valueFiles: 0, nodeLog: 0, otherFiles: 0 }
+    const records = pointsOf(shape).map(
+      ({ seconds, value }): RunRecord => ({
+        type: 'sample',
+        node: survivor,
+        seconds,
+        values: { ...empty, [kind]: value },
+      }),
+    )
+    expect(projectFiles(records).every((projection) => projection.fits)).toBe(fits)
+  })
 })

@@ -78,6 +78,25 @@ export function isFailure({ verdict }: Growth): boolean {
   return verdict === 'growing' || verdict === 'over-bound' || verdict === 'unmeasured'
 }
 
+/** A shorter run is not projected, because its aged node may not have reopened LevelDB yet. */
+export const minProjectedSeconds = 3 * 60
+
+const secondsPerYear = 365 * 24 * 3600
+
+/**
+ * Projects the size of some files to a year. The first quarter of the run is warm-up. Files that shrank after
+ * that count with their peak. Others keep growing at the rate of their slower half, so that one step is no trend.
+ */
+export function sizeAfterYear(points: readonly Point[]): number {
+  const judged = points.slice(Math.floor(points.length / 4))
+  const [first, middle, last] = [judged[0], judged[Math.floor(judged.length / 2)], judged.at(-1)]
+  if (first === undefined || middle === undefined || last === undefined) return Number.NaN
+  const hasShrunk = judged.some(({ value }, index) => value < (judged[index - 1]?.value ?? 0))
+  if (hasShrunk) return judged.reduce((peak, { value }) => Math.max(peak, value), 0)
+  const rate = (from: Point, to: Point) => (to.value - from.value) / (to.seconds - from.seconds)
+  return last.value + secondsPerYear * Math.min(rate(first, middle), rate(middle, last))
+}
+
 /** The floor of each window, or NaN for a window without points. */
 function floorsOf(points: readonly Point[], seconds: number): readonly number[] {
   const width = (seconds - warmUpSeconds) / windows

@@ -7,7 +7,7 @@ import { inspect, parseArgs } from 'node:util'
 import { hasProcfs } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { chartOf, titleOf, verdictOf } from './chart.ts'
 import { isFailure, minJudgedSeconds } from './growth.ts'
-import { judgeMeasures, lengthOf, type RunRecord } from './measures.ts'
+import { judgeMeasures, lengthOf, projectFiles, type RunRecord } from './measures.ts'
 
 const usage = `Usage: npm run soak -- [options]
 
@@ -68,14 +68,17 @@ function conclude(records: readonly RunRecord[]): never {
   const isJudged = lengthOf(records) >= minJudgedSeconds
   for (const measure of judged.filter(({ growth }) => isJudged && growth !== undefined))
     print(`${titleOf(measure).padEnd(44)}${verdictOf(measure)}`)
+  const projections = projectFiles(records)
+  for (const { text } of projections) print(text)
   const failures = [
+    ...projections.filter(({ fits }) => !fits).map(({ text }) => `FAILED ${text}`),
     ...records.flatMap((record) => (record.type === 'failure' ? lineOf(record).split('\n', 1) : [])),
     ...judged
       .filter(({ growth }) => growth !== undefined && isFailure(growth))
       .map((measure) => `FAILED ${titleOf(measure)}: ${verdictOf(measure)}`),
   ]
   print(['', ...failures].join('\n'))
-  if (!isJudged) print(`Growth was not judged, because that takes ${minJudgedSeconds / 60} minutes.`)
+  if (!isJudged) print(`The curves were not judged, because that takes ${minJudgedSeconds / 60} minutes.`)
   print(`The soak ${failures.length === 0 ? 'passed' : 'failed'}. Its curves are in ${curvesFile}`)
   process.exit(failures.length === 0 ? 0 : 1)
 }

@@ -1,6 +1,13 @@
 // The measures of the soak test, how far each may grow, and the verdicts on the records of a run.
 
-import { type Growth, type GrowthRule, judgeGrowth, type Point } from './growth.ts'
+import {
+  type Growth,
+  type GrowthRule,
+  judgeGrowth,
+  minProjectedSeconds,
+  type Point,
+  sizeAfterYear,
+} from './growth.ts'
 
 /**
  * The node that is never restarted. Only this node is checked for growth, because a restart would hide a
@@ -53,6 +60,8 @@ const measures = {
   log: { title: 'Disk: log', unit: 'MiB', rule: bounded(256) },
   // The bound covers two write buffers, four level-0 tables of 32 MiB each, and 110 MiB in levels 1 and 2.
   levelDb: { title: 'Disk: LevelDB', unit: 'MiB', rule: bounded(302) },
+  manifest: { title: "Disk: LevelDB's MANIFEST", unit: 'MiB' },
+  levelDbLog: { title: "Disk: LevelDB's LOG", unit: 'MiB' },
   // The bound covers twice the live values and histories, plus the file that is being written.
   valueFiles: { title: 'Disk: value files', unit: 'MiB', rule: bounded(256) },
   // The checkpoint of a snapshot that was sent to a member stays for ten minutes.
@@ -64,6 +73,8 @@ const measures = {
   historyRows: { title: 'Rows of histories', unit: 'MiB', rule: bounded(2.2 * historyMiB) },
   watchLog: { title: 'Rows of the watch log', unit: 'MiB', rule: level(1, 0.4), followsLoad: true },
   keys: { title: 'Keys', unit: '', rule: level(200) },
+  // Each of 1,000 keys has a record and an expiry, and their removal may lag by a round.
+  expiringRows: { title: 'Rows of expiring keys', unit: '', rule: bounded(5000) },
   sessions: { title: 'Sessions', unit: '', rule: level(100, 0.4), followsLoad: true },
   idempotencyKeys: { title: 'Idempotency keys', unit: '', rule: level(100, 0.4), followsLoad: true },
   tokens: { title: 'Rows of tokens', unit: 'KiB', rule: level(8) },
@@ -114,6 +125,33 @@ export function judgeMeasures(records: readonly RunRecord[]): readonly Judged[] 
     const reference = measure.unit === 'ms' ? machine : measure.followsLoad && load
     const growth = measure.rule && judgeGrowth({ points, seconds, reference }, measure.rule)
     return { ...measure, curves, growth }
+  })
+}
+
+const fileKinds = ['log', 'levelDb', 'manifest', 'levelDbLog', 'valueFiles', 'nodeLog', 'otherFiles'] as const
+
+export type FileKind = (typeof fileKinds)[number]
+
+/** The room for one kind of file after a year. Ten such years fit the 4 GiB that the manual advises to keep free. */
+const maxMiBAfterYear = 400
+
+/**
+ * Projects each kind of the survivor's files to a year. A kind with a bound may not have reached it within the
+ * run, so it fits for as long as it stays below that bound.
+ */
+export function projectFiles(
+  records: readonly RunRecord[],
+): readonly { readonly text: string; readonly fits: boolean }[] {
+  if (lengthOf(records) < minProjectedSeconds) return []
+  return fileKinds.map((kind) => {
+    const { title, rule }: Measure = measures[kind]
+    const points = curvesOf(records, kind).get(survivor) ?? []
+    const now = points.at(-1)?.value ?? Number.NaN
+    const projected = sizeAfterYear(points)
+    const text = `${title}: ${now.toFixed(2)} MiB now, ${projected.toFixed(1)} MiB after a year`
+    return rule?.type === 'bounded' && now <= rule.bound && projected > rule.bound
+      ? { text: `${text} without its bound of ${rule.bound} MiB`, fits: true }
+      : { text, fits: projected <= maxMiBAfterYear }
   })
 }
 

@@ -4,7 +4,7 @@ import { globSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { residentMegabytesIn } from '../../../bench/systems/proc.ts'
 import { descriptorsOf } from '../../../src/testing/chaos/faults/corruption.ts'
-import type { Values } from './measures.ts'
+import type { FileKind, Values } from './measures.ts'
 
 export const MiB = 2 ** 20
 
@@ -53,7 +53,7 @@ export async function processOf(pid: number): Promise<Values> {
 }
 
 export function diskOf(data: string): Values {
-  const sizes = { log: 0, levelDb: 0, valueFiles: 0, nodeLog: 0, otherFiles: 0 }
+  const sizes = { log: 0, levelDb: 0, manifest: 0, levelDbLog: 0, valueFiles: 0, nodeLog: 0, otherFiles: 0 }
   for (const entry of readdirSync(data, { recursive: true, withFileTypes: true })) {
     const path = join(entry.parentPath, entry.name)
     // Skips checkpoints, which consist of hard links to the files of the state.
@@ -63,8 +63,11 @@ export function diskOf(data: string): Values {
   return { ...sizes, checkpoints: globSync('state-*/frozen/*', { cwd: data }).length }
 }
 
-function kindOf(path: string): 'log' | 'levelDb' | 'valueFiles' | 'nodeLog' | 'otherFiles' {
+function kindOf(path: string): FileKind {
   if (path.startsWith('log/')) return 'log'
-  if (path.startsWith('state-')) return path.endsWith('.values') ? 'valueFiles' : 'levelDb'
+  if (/^state-\d+\/\d+\.(ldb|log)$/.test(path)) return 'levelDb'
+  if (/^state-\d+\/MANIFEST-/.test(path)) return 'manifest'
+  if (/^state-\d+\/LOG/.test(path)) return 'levelDbLog'
+  if (path.endsWith('.values')) return 'valueFiles'
   return path.startsWith('node.log') ? 'nodeLog' : 'otherFiles'
 }

@@ -17,6 +17,7 @@ import { signalWithTimeout, sleepUnlessAborted } from '../../../src/testing/chao
 import { storeName } from '../../../src/testing/chaos/clients/keys.ts'
 import { host } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
+import { ageingFlag } from '../../support/ageing.ts'
 import { keysPath, TestIssuer } from '../../support/jwt-issuer.ts'
 import { freePorts } from '../../support/ports.ts'
 import { createProcessCluster, type ProcessCluster } from '../../support/process-cluster.ts'
@@ -162,7 +163,8 @@ async function createCluster(
   mkdirSync(probeDirectory)
   copyFileSync(join(import.meta.dirname, 'heap-probe.mjs'), probe)
   // Only the survivor is checked for growth, so the other nodes run without the forced garbage collections.
-  cluster.nodeFlags = ['--expose-gc', '--import', probe]
+  // It also ages by about two days a minute, so that its MANIFEST must cross its limit within the run.
+  cluster.nodeFlags = ['--expose-gc', '--import', probe, ageingFlag({ stepBytes: MiB, everyMs: 9000 })]
   cluster.start(survivor)
   cluster.nodeFlags = []
   cluster.membershipChangeTimeoutSeconds = maxDisruptionSeconds

@@ -11,6 +11,7 @@ import { MiB } from './resources.ts'
 
 type Counts = Record<
   | 'keys'
+  | 'expiringRows'
   | 'sessions'
   | 'idempotencyKeys'
   | 'leases'
@@ -57,6 +58,7 @@ async function copyLevel(state: string, copy: string): Promise<boolean> {
 async function countRows(directory: string): Promise<Counts> {
   const counts: Counts = {
     keys: 0,
+    expiringRows: 0,
     sessions: 0,
     idempotencyKeys: 0,
     leases: 0,
@@ -77,7 +79,8 @@ async function countRows(directory: string): Promise<Counts> {
 
 function classify(key: Buffer, bytes: number): readonly [name: keyof Counts, amount: number] {
   const [table = 0, localTable = 0] = key
-  if (table === tables.records) return ['keys', 1]
+  if (table === tables.expiries) return ['expiringRows', 1]
+  if (table === tables.records) return [key.includes('expiring/') ? 'expiringRows' : 'keys', 1]
   if (table > tables.records) return ['historyRows', bytes / MiB]
   if (table === tables.sessions) return ['sessions', 1]
   if (table === tables.idempotencyKeys) return ['idempotencyKeys', 1]

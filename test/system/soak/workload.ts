@@ -120,6 +120,7 @@ export class Workload implements AsyncDisposable {
     this.add('REST', 700, (iteration) => restRound(target, iteration))
     this.add('Redis', 700, (iteration) => redisConnection(target, iteration, 700 / load))
     this.add('TTLs', 1000, (iteration) => this.#expire(iteration))
+    this.add('expiring sessions', 1000, ({ random }) => this.#expireSessions(random))
     this.add('leases', 3000, (iteration) => this.#lease(iteration))
     this.add('logins', 3000, (iteration) => this.#logIn(iteration))
     this.add('tokens', 15_000, () => this.#rotateToken())
@@ -225,6 +226,18 @@ export class Workload implements AsyncDisposable {
     }
     const haveExpired = async (): Promise<boolean> => !(await store.existsMany(keys)).includes(true)
     await eventually('keys to expire', haveExpired, maxDisruptionSeconds, 2000)
+  }
+
+  /** Lets about 200 new keys a second expire, so that the nodes compact their deleted rows all the time. */
+  async #expireSessions(random: Random): Promise<void> {
+    const store = random.pick(this.#clients).store(plainStore)
+    const keys = Array.from({ length: 1000 }, () => `expiring/sessions/${random.next()}`)
+    await store.setMany(
+      keys.map((key) => [key, key] as const),
+      { ttl: '3s' },
+    )
+    const haveExpired = async (): Promise<boolean> => !(await store.existsMany(keys)).includes(true)
+    await eventually('sessions to expire', haveExpired, maxDisruptionSeconds, 4000)
   }
 
   async #lease({ random, signal }: LoopIteration): Promise<void> {
