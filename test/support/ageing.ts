@@ -14,6 +14,8 @@ export type Ageing = {
   /** After that, it grows by `stepBytes` every `everyMs`. */
   readonly stepBytes: number
   readonly everyMs: number
+  /** A file that gets one byte whenever a node reopens LevelDB. */
+  readonly reopeningsFile?: string
 }
 
 /** The flag for Node that makes a node age while it runs. */

@@ -107,6 +107,7 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     main,
     faults: { seed, diskHookPath: diskHook?.path },
   })
+  cluster.nodeFlags = options.nodeFlags ?? []
   // Keep the nodes' data and logs if the run ends with an exception. They are deleted below if the run
   // passes.
   cluster.keepsFiles = true

@@ -25,6 +25,8 @@ export type RunOptions = {
   readonly heavy?: boolean
   /** The main file of the `trivet` executable that the nodes run. Default: that of the running executable. */
   readonly main?: string
+  /** Flags for the Node.js of each node. */
+  readonly nodeFlags?: readonly string[]
   /**
    * The user's command and its arguments. The run lasts until the command exits, and `seconds` limits only
    * the faults.
