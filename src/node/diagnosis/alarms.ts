@@ -51,6 +51,13 @@ const alarmRules: readonly AlarmRule[] = [
     advice: 'Set the clock of that machine, and run NTP on it.',
   },
   {
+    alarm: /^the cluster's time is \d+ s ahead/,
+    problem: 'clock-wrong',
+    dataAtRisk: 'Keys and tokens with an absolute expiry expire early by that difference.',
+    advice:
+      'Check the clocks of the voters. If they are right, wait ten times the difference. If that is too long, stop your programs, and restore a new backup into a new cluster, which has the right time but no history.',
+  },
+  {
     alarm: /^the cluster's time is /,
     problem: 'clock-wrong',
     advice: 'Check the clocks of the voters. If they are right, the difference shrinks by itself.',

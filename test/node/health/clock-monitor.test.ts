@@ -2,6 +2,7 @@
 
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
+import { alarmFinding } from '../../../src/node/diagnosis/alarms.ts'
 import { ClockMonitor } from '../../../src/node/health/clock-monitor.ts'
 import type { ClockOffsets } from '../../../src/node/node-api.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -50,5 +51,16 @@ describe('clock skew', () => {
     expect(setUp().run(5_000, { time: 7_200_000 })[0]).toMatch(
       /7200 s ahead of .* 10 % slower until they agree$/,
     )
+  })
+
+  it("advises a restore only if the cluster's time is ahead", () => {
+    const adviceFor = (time: number) =>
+      JSON.stringify(
+        setUp()
+          .run(5_000, { time })
+          .map((alarm) => alarmFinding('n1', alarm).steps),
+      )
+    expect(adviceFor(7_200_000)).toContain('into a new cluster')
+    expect(adviceFor(-7_200_000)).toContain('shrinks by itself')
   })
 })
