@@ -26,6 +26,7 @@ import { ask } from '../support/http-client.ts'
 import { singleNodeSettings } from '../support/node-settings.ts'
 import { changesOf, type Kept, keep, lastValueOf, type Reads, type RecordedAnswers } from './answers.ts'
 import { metaOf, unpackDirectory } from './packed-directory.ts'
+import { releasesSince } from './versions.ts'
 
 const fixtures = join(import.meta.dirname, 'fixtures')
 const fastPolling = { pauseMs: 10 }
@@ -212,8 +213,8 @@ it.each(released)(
   },
 )
 
-it('a node finishes a range delete that an older release (4f6db1e7) left unfinished when it was killed (rule 22)', async () => {
-  const opened = await open<Reads>('4f6db1e7-removing', async (data) => {
+it('a node finishes a range delete that an older release (0.3.0) left unfinished when it was killed (rule 22)', async () => {
+  const opened = await open<Reads>('0.3.0-removing', async (data) => {
     expect((await metaOf(join(data, 'state-0')))?.unfinished).toBeDefined()
   })
   await expectAnswers(opened.url, opened.told.reads)
@@ -221,7 +222,7 @@ it('a node finishes a range delete that an older release (4f6db1e7) left unfinis
 })
 
 it.each(
-  ['c5e76142', '9b263ad3', 'f1b04c23', '9f47d6ee'].flatMap((release) => [
+  releasesSince('0.4.0').flatMap((release) => [
     { release, from: 'its state', keepsState: true },
     { release, from: 'its log alone', keepsState: false },
   ]),
@@ -245,16 +246,7 @@ it.each(
   },
 )
 
-it.each([
-  '7472c3c',
-  'ea19eac',
-  'fb09df3-history',
-  '4f6db1e7-history',
-  'c5e76142-history',
-  '9b263ad3-history',
-  'f1b04c23-history',
-  '9f47d6ee-history',
-])(
+it.each(['0.1.0-first', '0.1.0', ...releasesSince('0.2.0').map((release) => `${release}-history`)])(
   "a restore of an older release's backup restores its tokens, and lists their names in the response: %s",
   async (name) => {
     await using cluster = await startCluster({ nodes: 1 })
@@ -269,7 +261,7 @@ it.each([
   },
 )
 
-it.each(['fb09df3', '4f6db1e7', 'c5e76142', '9b263ad3', 'f1b04c23', '9f47d6ee'])(
+it.each(releasesSince('0.2.0'))(
   "a restore of an older release's backup includes the history and the quotas of its stores: %s",
   async (release) => {
     await using cluster = await startCluster({ nodes: 1 })

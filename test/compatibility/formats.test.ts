@@ -7,13 +7,14 @@ import { assert, expect, it } from 'vitest'
 import * as wire from '../../src/node/wire/wire.ts'
 import { jsonFilesOf } from './json-files.ts'
 import { decodeSample, encodeSample, samples } from './peer-messages.ts'
+import { lastRelease } from './versions.ts'
 
 function recorded<Content>(name: string): Readonly<Record<string, Content>> {
-  return JSON.parse(readFileSync(join(import.meta.dirname, `fixtures/9f47d6ee-${name}.json`), 'utf8'))
+  return JSON.parse(readFileSync(join(import.meta.dirname, `fixtures/${lastRelease}-${name}.json`), 'utf8'))
 }
 
 it.each(Object.entries(recorded<string>('wire')))(
-  'a message between nodes has the same bytes as in an older release (9f47d6ee): %s',
+  'a message between nodes has the same bytes as in the last release: %s',
   (name, hex) => {
     const sample =
       samples.get(name) ?? assert.fail(`Released nodes send the ${name}, so its sample must stay.`)
@@ -22,7 +23,7 @@ it.each(Object.entries(recorded<string>('wire')))(
   },
 )
 
-it('a node writes the JSON files in its data directory in the same format as an older release (9f47d6ee)', async () => {
+it('a node writes the JSON files in its data directory in the same format as the last release', async () => {
   const today = await jsonFilesOf(join(import.meta.dirname, '../..'))
   for (const [situation, files] of Object.entries(recorded('files')))
     expect(today[situation], situation).toEqual(files)

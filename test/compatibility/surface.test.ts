@@ -4,9 +4,10 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { surfaceOf } from './surface.ts'
+import { lastRelease } from './versions.ts'
 
-it('every route, field, command, flag, metric and export of an older release (9f47d6ee) still exists', async () => {
-  const released = await readFile(join(import.meta.dirname, 'fixtures/9f47d6ee-surface.txt'), 'utf8')
+it('every route, field, command, flag, metric and export of the last release still exists', async () => {
+  const released = await readFile(join(import.meta.dirname, `fixtures/${lastRelease}-surface.txt`), 'utf8')
   const today = new Set(await surfaceOf(join(import.meta.dirname, '../..')))
   expect(
     released

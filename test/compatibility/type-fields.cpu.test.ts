@@ -4,9 +4,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { ExportedTypes } from './type-fields.ts'
+import { lastRelease } from './versions.ts'
 
-it('every field of a type that the exports of an older release (9f47d6ee) reach still exists', () => {
-  const released = readFileSync(join(import.meta.dirname, 'fixtures/9f47d6ee-fields.txt'), 'utf8')
+it('every field of a type that the exports of the last release reach still exists', () => {
+  const released = readFileSync(join(import.meta.dirname, `fixtures/${lastRelease}-fields.txt`), 'utf8')
   using today = new ExportedTypes(join(import.meta.dirname, '../..'))
   expect(
     released

@@ -1,6 +1,6 @@
 // The released versions and their commits. All other tests, and the manual, name a release by its version.
 
-/** Two releases called themselves 0.1.0, so the earlier one has a suffix here. */
+/** Oldest first. Two releases called themselves 0.1.0, so the earlier one has a suffix here. */
 const commits: Readonly<Record<string, string>> = {
   '0.1.0-first': '7472c3cfdb7f26369bae327c504258f2aee3521b',
   '0.1.0': 'ea19eacd0a3e39d8e06bfa16c112c6323088160b',
@@ -23,4 +23,9 @@ export function commitOf(version: string): string {
     throw new Error(`${version} is not a released version: use one of ${Object.keys(commits).join(', ')}.`)
   }
   return commit
+}
+
+/** This version and all later ones. */
+export function releasesSince(version: string): string[] {
+  return Object.keys(commits).slice(Object.values(commits).indexOf(commitOf(version)))
 }

@@ -159,7 +159,7 @@ describe('a store of an embedded node', () => {
   it('restores a prefix from a backup, and then reverts that restore', async () => {
     const store = await node.open('carts', { as: 'admin' })
     const { revision: to } = await store.set('eu/until', 'newer')
-    const backup = await readFile(new URL('../compatibility/fixtures/ea19eac.backup', import.meta.url))
+    const backup = await readFile(new URL('../compatibility/fixtures/0.1.0.backup', import.meta.url))
     expect(await store.restore(backup, { prefix: 'eu/' })).toMatchObject({ created: 1, overwritten: 1 })
     expect(await store.get('eu/grüße')).toEqual(Uint8Array.of(0, 255, 10))
     expect(await store.revert({ prefix: 'eu/', to })).toMatchObject({ deleted: 1, overwritten: 1 })

@@ -1,6 +1,7 @@
 // The directories and releases that the Kubernetes test uses.
 
 import { join, resolve } from 'node:path'
+import { commitOf } from '../../compatibility/versions.ts'
 
 export const root = resolve(import.meta.dirname, '../../..')
 
@@ -26,12 +27,13 @@ export type Release = { readonly commit: string; readonly checkout: string; read
 
 /** The releases from which the test cases upgrade. 0.3.0 is the first with a chart. */
 export const releases = {
-  '0.2.0': release('fb09df3'),
-  '0.3.0': release('4f6db1e7'),
-  '0.5.0': release('9b263ad3'),
+  '0.2.0': release('0.2.0'),
+  '0.3.0': release('0.3.0'),
+  '0.5.0': release('0.5.0'),
 } as const
 
-function release(commit: string): Release {
+function release(version: string): Release {
+  const commit = commitOf(version).slice(0, 8)
   const checkout = join(work, commit)
   return { commit, checkout, chart: join(checkout, 'deploy/helm/trivet') }
 }

@@ -54,13 +54,13 @@ pack new "$CLONE"
 archive new
 archive arm64 --arch arm64
 
-for release in 0.5.0=9b263ad3 0.6.0=f1b04c23 0.7.0=9f47d6ee; do
-  version=${release%=*}
+for version in 0.5.0 0.6.0 0.7.0 0.7.1; do
   [ ! -e "$srv/$version.tar.gz" ] || continue
-  rm -rf source && mkdir source && git -C "$CLONE" archive "${release#*=}" | tar -x -C source
+  commit=$(cd "$CLONE" && node -p "require('./test/compatibility/versions.ts').commitOf('$version')")
+  rm -rf source && mkdir source && git -C "$CLONE" archive "$commit" | tar -x -C source
   ln -s "$CLONE/node_modules" source/
   pack "$version" ./source
-  if [ "$version" = 0.7.0 ]; then
+  if [ -e source/src/cli/deploy/archive.ts ]; then
     mv "$("$srv/$version/bin/trivet" archive)" "$srv/$version.tar.gz"
   else
     archive "$version" --package "$srv/$version.tgz"

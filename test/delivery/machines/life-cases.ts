@@ -109,11 +109,11 @@ async function upgradeFrom(version: string): Promise<void> {
   })
 }
 
-/** Upgrades a cluster that the `trivet deploy` of 0.7.0 has set up, with its daily backup. */
-async function upgradeDeployed(): Promise<void> {
-  const oldDeploy = '/srv/0.7.0/bin/trivet deploy --package /srv/0.7.0.tar.gz'
+/** Upgrades a cluster that the `trivet deploy` of that release has set up, with its daily backup. */
+async function upgradeDeployed(version: string): Promise<void> {
+  const oldDeploy = `/srv/${version}/bin/trivet deploy --package /srv/${version}.tar.gz`
   await run(`machine cloud 1 2 3
-    /srv/0.7.0/bin/trivet init ${threeNodes.replaceAll('=', '=admin@')} --tls > /dev/null
+    /srv/${version}/bin/trivet init ${threeNodes.replaceAll('=', '=admin@')} --tls > /dev/null
     echo 'threads: 2' >> cluster/cluster.yml
     ${oldDeploy} --backup n1`)
   const backUp = 'machine on 1 systemctl start trivet-backup'
@@ -121,9 +121,11 @@ async function upgradeDeployed(): Promise<void> {
     await follow(
       'upgrading',
       'Upgrade with systemd',
-      /update the daily backup on n1.*Trivet 0\.7\.0-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
+      /update the daily backup on n1.*Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
+    await run(`machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
+      diff - ~/trivet/deploy/trivet-backup.service`)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
     await run(deploy, /restart n\d.*3 of 3/s)
     await follow('upgrading', 'Finish an upgrade')
@@ -171,7 +173,8 @@ export const lifeCases = {
   changes,
   'from-0.5.0': () => upgradeFrom('0.5.0'),
   'from-0.6.0': () => upgradeFrom('0.6.0'),
-  'from-0.7.0': upgradeDeployed,
+  'from-0.7.0': () => upgradeDeployed('0.7.0'),
+  'from-0.7.1': () => upgradeDeployed('0.7.1'),
   'by-hand': byHand,
   arm64,
 }

@@ -12,7 +12,7 @@ const text = `
 - { name: users, issuer: "${iss}", audience: trivet, stores: [{ store: default, prefix: "users/{sub}/" }, carts], require: { /role: writer } }
 - { name: deploy, issuer: "${iss}", audience: trivet, stores: [{ store: default, access: read }], require: { id: 7 } }`
 
-// The code of 0.4.0 (c5e76142) has computed these names. Never regenerate them.
+// The code of 0.4.0 has computed these names. Never regenerate them.
 it.each([
   ['auth0|ann', 'users:auth0|ann~J92TFRAcLStgoqZgi8vYUQ'],
   ['ä {sub:encoded}%2F', 'users:___sub:encoded__2F~4_J3aSa2rnFPzdnBU5Cylw'],

@@ -387,7 +387,7 @@ function framesOf(entries: readonly (readonly [string, string | Buffer, Partial<
 }
 
 describe('a partial restore', () => {
-  it.each(['7472c3c', 'ea19eac'])(
+  it.each(['0.1.0-first', '0.1.0'])(
     'a partial restore reads a prefix of one store from a backup of release %s',
     async (release) => {
       const backup = new Blob([

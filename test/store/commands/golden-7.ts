@@ -1,5 +1,5 @@
 // Logs with every shape of command and outcome of versions 6 and 7. `golden-6.txt` and `golden-7.txt` have
-// the bytes and digests that release `fb09df3` produced for them.
+// the bytes and digests that release 0.2.0 produced for them.
 
 import type { Command, KeyWrite, Operation, RestoreStep } from '../../../src/store/model/commands.ts'
 import { fingerprintOf, ListingDigest } from '../../../src/store/model/scripts.ts'

@@ -1,5 +1,5 @@
 // A log with the commands and rules of version 8. `golden-8.txt` has the bytes and digests that release
-// `4f6db1e7` produced for it.
+// 0.3.0 produced for it.
 
 import type { Command } from '../../../src/store/model/commands.ts'
 import { bytes, set, tokens, underKey } from '../../support/state-fixtures.ts'

@@ -1,5 +1,5 @@
 // Logs with the commands and rules of versions 9 to 11. `golden-9.txt` has the bytes and digests that
-// release `c5e76142` produced for the log of version 9.
+// release 0.4.0 produced for the log of version 9.
 
 import type { Command } from '../../../src/store/model/commands.ts'
 import type { Principal } from '../../../src/store/model/tokens.ts'

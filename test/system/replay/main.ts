@@ -1,4 +1,4 @@
-// `npm run replay`: runs the replay test over many seeds. With `--release COMMIT`, the second member runs
+// `npm run replay`: runs the replay test over many seeds. With `--release VERSION`, the second member runs
 // that released version.
 //
 // With an even seed, both sides use the release's rules, and their digests must be equal. With an odd seed,
@@ -26,7 +26,7 @@ type ReleasedGarbageFinder = {
   readonly tombstones: number
 }
 
-/** Lets a released state machine, up to c5e76142, work with the current names of methods and options. */
+/** Lets a released state machine, up to 0.4.0, work with the current names of methods and options. */
 function translateNames(Machine: typeof StateMachine): void {
   const alias = (releasedName: string): PropertyDescriptor => ({
     get(this: object) {
@@ -68,7 +68,7 @@ async function load(main: string): Promise<Release> {
   if (existsSync(resolve(main, '../../store/garbage-finder.ts')))
     return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
   translateNames(Machine)
-  // From c5e76142 on, a state machine has the parts `reads`, `catalog` and `upkeep`.
+  // From 0.4.0 on, a state machine has the parts `reads`, `catalog` and `upkeep`.
   if (existsSync(resolve(main, '../../store/upkeep.ts')))
     return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
   // An earlier state machine has the methods of these parts itself, so each part is an alias for the machine.
@@ -78,7 +78,7 @@ async function load(main: string): Promise<Release> {
     },
   }
   Object.defineProperties(Machine.prototype, { reads: selfAlias, catalog: selfAlias, upkeep: selfAlias })
-  // Up to fb09df3 a state machine has the methods of `copies` itself, and there is no table of features.
+  // Up to 0.2.0 a state machine has the methods of `copies` itself, and there is no table of features.
   if ('copies' in Machine.prototype)
     return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
   Object.defineProperty(Machine.prototype, 'copies', selfAlias)

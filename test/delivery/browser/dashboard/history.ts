@@ -111,7 +111,7 @@ export function historySteps(): void {
     const dialog = page.getByRole('dialog')
     await dialog
       .getByLabel('Backup file')
-      .setInputFiles(`${import.meta.dirname}/../../../compatibility/fixtures/ea19eac.backup`)
+      .setInputFiles(`${import.meta.dirname}/../../../compatibility/fixtures/0.1.0.backup`)
     await dialog.getByLabel('Store in the backup').fill('carts')
     await dialog.getByRole('button', { name: 'Show plan' }).click()
     await dialog.getByRole('button', { name: 'Restore 3 keys' }).waitFor()
