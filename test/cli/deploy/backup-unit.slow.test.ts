@@ -1,9 +1,11 @@
 // Runs the script of `trivet-backup.service` with sparse files, a `df` that counts them, and a fake `trivet`.
 
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { expect, it, onTestFinished } from 'vitest'
 import { shippedFile } from '../../../src/cli/deploy/local.ts'
+import { originOf } from '../../../src/cli/deploy/sent-files.ts'
+import { commitOf, releasesSince } from '../../compatibility/versions.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 
 const script = (shippedFile('trivet-backup.service').match(/(?<=^StandardInputText=).*/gm) ?? [])
@@ -12,63 +14,138 @@ const script = (shippedFile('trivet-backup.service').match(/(?<=^StandardInputTe
   .replaceAll('/var/lib/trivet ', '../node ')
 
 /** Sizes are in MiB. Each old backup has the size `old`, and is named after its age in days. */
-type Day = {
-  disk: number
+type Disk = {
+  /** Without it, `df` reports no size. */
+  disk?: number
+  /** What other programs use. It may exceed the disk, as when root uses its reserve. */
+  others?: number
   ages?: number[]
   old?: number
   next?: number
   isOwnDisk?: boolean
-  isClusterDown?: boolean
+  /** For how many seconds deleted backups keep their space. */
+  freesAfter?: number
 }
 
-it.each<[string, Day, string, RegExp]>([
+/** `fails when saved` delivers a whole backup only to a pipe. */
+type Cluster = 'up' | 'down' | 'fails halfway' | 'fails when saved'
+
+/** Runs the script once for each night. Resolves with the surviving backups, and the output of the last run. */
+async function runNights(setup: Disk, nights: readonly Cluster[]) {
+  const { disk = 0, others = 0, ages = [1, 2, 3], old = 100, next = old } = setup
+  const { isOwnDisk = false, freesAfter = 0 } = setup
+  const cwd = await temporaryDirectory()
+  onTestFinished(() => rm(cwd, { recursive: true }))
+  const shell = (input: string) => spawnSync('sh', ['-eu'], { cwd, input, encoding: 'utf8' })
+  shell(`mkdir node backups snapshot; touch node/peer.key; cd backups
+    truncate -s 100M trivet-0.backup.partial
+    for age in ${ages.join(' ')}; do truncate -s ${old}M trivet-$age.backup; touch -d "-$age days -2 hours" trivet-$age.backup; done
+    [ ${freesAfter} = 0 ] || ln *.backup ../snapshot`)
+  const runs = nights.map((cluster) =>
+    shell(`cd backups; slept=0
+    date() { echo new; }
+    du() { command du --apparent-size "$@"; }
+    sleep() { [ $((slept += $1)) != ${freesAfter} ] || rm ../snapshot/*; }
+    df() {
+      case $2 in
+        --output=size) echo ${disk * 1024} ;;
+        --output=avail) set -- $(du -sk ..); avail=$((${(disk - others) * 1024} - $1)); echo $((avail > 0 ? avail : 0)) ;;
+        # As on overlayfs, only a directory has a source.
+        *) if [ -f $2 ]; then echo -; elif ${isOwnDisk}; then echo $2; fi ;;
+      esac
+    }
+    trivet() {
+      ${cluster !== 'down'} || return 1
+      length=${next * (cluster === 'fails halfway' ? 512 : 1024)}K
+      if [ $2 = - ]; then head -c $length /dev/zero && ${cluster !== 'fails halfway'}; return; fi
+      trap '' XFSZ
+      [ $(ulimit -f) = unlimited ] || truncate -s $(($(ulimit -f) * 512)) $2.partial
+      truncate -s $length $2.partial && ${cluster === 'up'} && mv $2.partial $2
+    }
+    ${script}`),
+  )
+  const kept: string[] = shell('ls -v backups').stdout.match(/(?<=^trivet-)\w+(?=\.backup$)/gm) ?? []
+  expect(runs.at(-1)?.status).toBe(kept.includes('new') ? 0 : 1)
+  return { kept, output: runs.at(-1)?.stdout }
+}
+
+it.each<[string, Disk, string, RegExp]>([
   ['keeps two weeks', { disk: 9000, ages: [1, 14, 15] }, '1 14 new', /^$/],
+  ['keeps two weeks on a mount without a size', { ages: [1, 14, 15] }, '1 14 new', /^$/],
   ['keeps the latest backup, however old', { disk: 9000, ages: [20, 21] }, '20 new', /^$/],
+  ['takes a first backup', { disk: 9000, ages: [] }, 'new', /^$/],
   ["deletes old backups to keep the node's room", { disk: 4850 }, '1 2 new', /deleted early/],
   ['still works on a small disk', { disk: 700 }, '1 new', /deleted early/],
   ['keeps small backups on a small disk', { disk: 3000, old: 1 }, '1 2 3 new', /^$/],
   ['keeps small backups on a full disk', { disk: 300, old: 1 }, '1 2 3', /No backup was taken/],
-  ['fails rather than fill the disk', { disk: 700, next: 250 }, '1', /No backup was taken/],
-  ['keeps the latest backup on a full disk', { disk: 300 }, '1', /No backup was taken/],
-  [
-    'deletes no backup because the cluster is down',
-    { disk: 9000, ages: [20, 21], isClusterDown: true },
-    '20 21',
-    /^$/,
-  ],
+  ['fails rather than fill the disk', { disk: 700, next: 250 }, '1 2 3', /No backup was taken/],
+  ['keeps large backups on a full disk', { disk: 300 }, '1 2 3', /No backup was taken/],
   ['uses all of a disk of its own', { disk: 450, isOwnDisk: true }, '1 2 3 new', /^$/],
   [
     'makes more room if the data has grown',
-    { disk: 450, next: 300, isOwnDisk: true },
+    { disk: 46, old: 10, next: 30, isOwnDisk: true },
     '1 new',
     /deleted early/,
   ],
-])('the daily backup %s', async (_name, day, kept, warning) => {
-  const { disk, ages = [1, 2, 3], old = 100, next = old, isOwnDisk = false, isClusterDown = false } = day
-  const cwd = await temporaryDirectory()
-  onTestFinished(() => rm(cwd, { recursive: true }))
-  const shell = (input: string) => spawnSync('sh', ['-eu'], { cwd, input, encoding: 'utf8' })
-  const { status, stdout } = shell(`mkdir node backups; touch node/peer.key; cd backups
-    truncate -s 100M trivet-0.backup.partial
-    for age in ${ages.join(' ')}; do truncate -s ${old}M trivet-$age.backup; touch -d "-$age days -2 hours" trivet-$age.backup; done
-    df() {
-      # As on overlayfs, only a directory has a source.
-      [ ! -f $2 ] || { echo -; return; }
-      if [ $1 = -k ]; then echo $((${disk} * 1024 - $(du -sk --apparent-size . | cut -f 1))); elif ${isOwnDisk}; then echo $2; fi
-    }
-    trivet() {
-      ! ${isClusterDown} || return 1
-      trap '' XFSZ
-      truncate -s $(($(ulimit -f) * 512)) $2.partial
-      truncate -s ${next}M $2.partial && mv $2.partial trivet-new.backup
-    }
-    ${script}`)
-  expect(
-    shell('LC_ALL=C ls backups')
-      .stdout.replace(/trivet-|\.backup/g, '')
-      .trim()
-      .split('\n'),
-  ).toEqual(kept.split(' '))
-  expect(stdout).toMatch(warning)
-  expect(status).toBe(kept.endsWith('new') ? 0 : 1)
+  ['makes no room if the data has shrunk', { disk: 350, next: 10, isOwnDisk: true }, '1 2 3 new', /^$/],
+  [
+    'waits for space that is freed late',
+    { disk: 35, old: 10, isOwnDisk: true, freesAfter: 5 },
+    '1 2 new',
+    /deleted early/,
+  ],
+])('the daily backup %s', async (_name, disk, expected, warning) => {
+  const { kept, output } = await runNights(disk, ['up'])
+  expect(kept).toEqual(expected.split(' '))
+  expect(output).toMatch(warning)
 })
+
+it('the daily backup deletes no expired backup while the cluster is down', async () => {
+  expect(await runNights({ disk: 9000, ages: [20, 21] }, ['down'])).toEqual({
+    kept: ['20', '21'],
+    output: '',
+  })
+})
+
+const twoWeeks = { ages: Array.from({ length: 14 }, (_, day) => day + 1), old: 10 }
+const filledUpTo = (free: number): Disk => ({ disk: 20_000, others: 20_000 - 140 - free })
+const tightDisk = { disk: 144, isOwnDisk: true }
+
+function summaryOf({ kept }: { kept: readonly string[] }): string {
+  return kept.includes('new') ? `${kept.length - 1} + new` : `${kept.length}`
+}
+
+it.each<[string, Disk, string]>([
+  ['a large disk', { disk: 20_000 }, '14 + new'],
+  ['a disk that others have filled up to 1000 MiB', filledUpTo(1000), '14 + new'],
+  ['a disk that others have filled up to 395 MiB', filledUpTo(395), '12 + new'],
+  ['a disk that others have filled up to 275 MiB', filledUpTo(275), '14'],
+  ['a disk that others have filled', filledUpTo(0), '14'],
+  ['a small disk', { disk: 1100 }, '4 + new'],
+  ['a tight disk of its own', tightDisk, '13 + new'],
+  ['a disk of its own whose reserve root has filled', { ...tightDisk, others: 500 }, '14'],
+  ['a mount without a size', {}, '14 + new'],
+])('old backups give way only to a new one: %s', async (_name, disk, whenUp) => {
+  const after = async (cluster: Cluster) => summaryOf(await runNights({ ...twoWeeks, ...disk }, [cluster]))
+  expect([await after('up'), await after('down'), await after('fails halfway')]).toEqual([whenUp, '14', '14'])
+})
+
+it('a backup that fails after room was made costs one old backup, however often it fails', async () => {
+  const nights = Array<Cluster>(3).fill('fails when saved')
+  expect(summaryOf(await runNights({ ...twoWeeks, ...tightDisk }, [...nights, 'up']))).toBe('13 + new')
+})
+
+it('a deletion that has freed nothing is not repeated', async () => {
+  const disk = { ...twoWeeks, ...tightDisk, freesAfter: Number.POSITIVE_INFINITY }
+  expect(summaryOf(await runNights(disk, Array<Cluster>(3).fill('up')))).toBe('13')
+})
+
+it.each(releasesSince('0.5.0'))(
+  'a copy of the unit of %s does not count as edited, so deploy updates it',
+  (version) => {
+    const file = `${commitOf(version)}:deploy/trivet-backup.service`
+    expect(
+      originOf(execFileSync('git', ['show', file], { cwd: import.meta.dirname, encoding: 'utf8' })),
+    ).toBe('sent')
+  },
+)
