@@ -5,7 +5,7 @@ import { FindingError } from '../protocol/diagnosis.ts'
 import { systemClock } from '../runtime/clock.ts'
 import { requireSupportedPlatform } from '../runtime/platform.ts'
 import { openLevel } from '../store/apply/open.ts'
-import { realDisk } from '../store/disk/real-disk.ts'
+import { diskBytesRead, realDisk } from '../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../store/leveldb/level-files.ts'
 import type { NodeSettings } from './config/settings.ts'
 import type { NodeDependencies } from './dependencies.ts'
@@ -45,6 +45,7 @@ export async function openNode(options: OpenOptions): Promise<Node> {
     environment: {
       random: Math.random,
       eventLoopBusyMs: () => performance.eventLoopUtilization().active,
+      diskBytesRead,
     },
     clock: systemClock(),
     freeBytes: async () => {

@@ -68,6 +68,7 @@ function reportHealth(
   const { headerList, body } = problemResponse(error, {
     reasons,
     ...(notReadyReport && { findings: [notReadyReport.finding], member: notReadyReport.member }),
+    ...(notReadyReport?.progress && { progress: notReadyReport.progress }),
   })
   const directResponse = hijackResponse(reply)
   directResponse.send(error.status, [...directResponse.commonHeaders(), ...headerList], body)

@@ -12,9 +12,11 @@ import { type NodeSettings, settingsOf } from '../../node/config/settings.ts'
 import { clientAddressOf, type HostAndPort, hostAndPortText } from '../../node/model/addresses.ts'
 import { openNode } from '../../node/open.ts'
 import type { RedisServer } from '../../redis/server.ts'
+import { realClock } from '../../runtime/clock.ts'
 import { certificateNameWarning, readTls } from '../../service/listening.ts'
 import { warningsAboutLoginRules } from '../../service/login/warnings.ts'
 import { createService } from '../../service/service.ts'
+import { diskBytesRead } from '../../store/disk/real-disk.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
 import { warnIfRootTakesOver } from './data-owner.ts'
@@ -25,7 +27,8 @@ import { chooseLogLevel, type LogOutput } from './log.ts'
 import { nodePidPath, refuseIfClaimed } from './pid-file.ts'
 import { checkCanListen, tcpAddress } from './ports.ts'
 import { reloadWarnings } from './reload-warnings.ts'
-import { type RunningNode, runService } from './service.ts'
+import { type Interruptibly, type RunningNode, runService } from './service.ts'
+import { StartReporter } from './start-reporter.ts'
 import { defaultThreadCount } from './thread-count.ts'
 import { trimUnderPressure } from './trim.ts'
 
@@ -91,15 +94,16 @@ export async function start(options: StartOptions): Promise<number> {
     logLevel: logLevelOf(options, config),
     logOutput: options.logOutput,
     shutdownDelayMs: config.http.shutdownDelay,
-    startNode: async (loggerAndFatalHandler) => {
+    startNode: async ({ logger, onFatal, interruptibly }) => {
       // A failure to write the launch record is only a warning. Only `trivet recover` needs the record, so a
       // full disk must not prevent the start.
       await writeLaunchRecord(data, launchRecord).catch((error: unknown) =>
-        loggerAndFatalHandler.logger.warn(
+        logger.warn(
           { err: error },
           'could not record the nodes of the configuration file for trivet recover',
         ),
       )
+      const reporter = startReporterOf(ownNode, { tls: config.tls, data, logger })
       const { runningNode, api, reloadTls, setLogins } = await startNodeAndServers({
         config,
         ownNode,
@@ -109,19 +113,25 @@ export async function start(options: StartOptions): Promise<number> {
         redisAddress: redis,
         statefulSet: options.statefulSet,
         restored: options.restored,
-        ...loggerAndFatalHandler,
+        logger,
+        onFatal,
+        interruptibly,
+        reporter,
+      }).catch(async (error: unknown) => {
+        await reporter.close()
+        throw error
       })
-      await warnOfGrants(config, loggerAndFatalHandler.logger)
+      await warnOfGrants(config, logger)
       const reload = async (): Promise<void> => {
         const currentConfig = canReload ? loadConfig(options.config, process.env) : config
         newKeys = currentConfig.newKeys
         const level = logLevelOf(options, currentConfig)
-        loggerAndFatalHandler.logger.level = level
+        logger.level = level
         if (api instanceof ClientThreads) api.logRequests(level === 'debug')
         for (const warning of reloadWarnings(ownNode.id, { started: config, current: currentConfig }))
-          loggerAndFatalHandler.logger.warn(warning)
+          logger.warn(warning)
         await setLogins(currentConfig.logins)
-        await warnOfGrants(currentConfig, loggerAndFatalHandler.logger)
+        await warnOfGrants(currentConfig, logger)
         if (config.tls !== undefined) await reloadTls()
       }
       return { ...runningNode, reload }
@@ -131,6 +141,14 @@ export async function start(options: StartOptions): Promise<number> {
 
 async function warnOfGrants({ logins, warnings = [] }: ClusterConfig, logger: Logger): Promise<void> {
   for (const warning of [...warnings, ...(await warningsAboutLoginRules(logins))]) logger.warn(warning)
+}
+
+function startReporterOf(
+  { id, listen }: NodeConfig,
+  options: { readonly tls: ClusterConfig['tls']; readonly data: string; readonly logger: Logger },
+): StartReporter {
+  const machine = { bytesRead: diskBytesRead, canSharePort: process.platform === 'linux', clock: realClock }
+  return new StartReporter({ ...options, ...machine, id, address: listen.http })
 }
 
 function logLevelOf({ logLevel: flag }: StartOptions, { log }: ClusterConfig): LogLevel {
@@ -189,6 +207,8 @@ async function startNodeAndServers(options: {
   readonly restored: StartOptions['restored']
   readonly logger: Logger
   readonly onFatal: (error: Error) => void
+  readonly interruptibly: Interruptibly
+  readonly reporter: StartReporter
 }): Promise<{
   readonly runningNode: Omit<RunningNode, 'reload'>
   readonly api: Api | ClientThreads
@@ -196,6 +216,7 @@ async function startNodeAndServers(options: {
   readonly setLogins: (rules: ClusterConfig['logins']) => Promise<void>
 }> {
   const { config, ownNode, settings, data, threads, redisAddress, statefulSet, logger, onFatal } = options
+  const { interruptibly, reporter } = options
   const startPod =
     statefulSet === undefined
       ? undefined
@@ -209,7 +230,8 @@ async function startNodeAndServers(options: {
   // Write Node's compile cache to disk now, to speed up the next start. Node itself writes the cache only at
   // a clean exit, which a process that is always killed never reaches.
   flushCompileCache()
-  const node = await openNode({
+  await reporter.begin()
+  const opening = openNode({
     settings,
     data,
     isLocked: true,
@@ -218,6 +240,8 @@ async function startNodeAndServers(options: {
     logger,
     onFatal,
   })
+  const node = await interruptibly(opening)
+  reporter.logWhile(() => node.notReadyReport()?.progress?.step === 'verifying')
   const { limits, mattermost, tls, http, logins } = config
   const { trustProxy, openToLoopback, cors } = http
   const { tokens } = settings
@@ -244,8 +268,10 @@ async function startNodeAndServers(options: {
     adaptHeapToLoad()
     collectUnderPressure(exposeGarbageCollector(), stepwiseCollector())
     trimUnderPressure(logger)
-    if (api instanceof ClientThreads) await api.listen(ownNode.listen.http, redisAddress)
-    else await api.listen(ownNode.listen.http)
+    const server = api
+    if (server instanceof ClientThreads)
+      await server.listen(ownNode.listen.http, redisAddress, reporter.handOver)
+    else await reporter.handOver(({ reusePort }) => server.listen({ ...ownNode.listen.http, reusePort }))
     if (redisAddress !== undefined) await redisServer?.listen(redisAddress)
   } catch (error) {
     await node.stop()
@@ -269,6 +295,7 @@ async function startNodeAndServers(options: {
   const stopWatchingTls = tls === undefined ? () => {} : watchTls(tls, reloadTls, logger)
   const stop = async (): Promise<void> => {
     stopWatchingTls()
+    await reporter.close()
     // Hand over leadership first, so that clients that lose their connection are not sent back to this node.
     await node.handOver()
     await Promise.all([api.close(), redisServer?.close()])

@@ -7,6 +7,8 @@ export type ReplicaEnvironment = {
   readonly random: () => number
   /** Returns how long the event loop has been busy since it started, in milliseconds. */
   readonly eventLoopBusyMs: () => number
+  /** Returns the bytes read from the disk since the process started. A simulated disk does not count them. */
+  readonly diskBytesRead?: () => number
   /**
    * Overrides of the default queue limits. The simulator uses smaller limits, so that its runs reach them.
    */

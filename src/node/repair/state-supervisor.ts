@@ -4,6 +4,7 @@
 // A problem with the state does not affect the log or the vote. So the node keeps voting and acknowledging
 // entries while its state is reopened, replayed, or fetched from another member (`safety.md`, rules 8 and 9).
 
+import type { Progress } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
@@ -39,7 +40,7 @@ type StateSupervisorOptions = NodeContext & {
   readonly deletionDetector: DeletionDetector
   /** Called with the state that may be served, or with undefined while the state is lost or being checked. */
   readonly onServableStateChange: (machine: StateMachine | undefined) => void
-  readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
+  readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs' | 'diskBytesRead'>
   readonly keysRead: () => number
   /** How many bytes of the Raft log are kept for members that lag; see `lastCompactableIndex`. */
   readonly keptLogBytes?: number | undefined
@@ -76,6 +77,7 @@ export class StateSupervisor {
   #notServingReason: string | undefined
   /** True during the routine check of the state after a start, which raises no alarm. */
   #isVerifyingAtStart = false
+  #bytesReadBeforeSnapshotCheck = 0
   #nextValueFileCheckAt = 0
   #valueFileAlarm: string | undefined
   /** While the Raft log is replayed after corruption, this is the index at which the replay is complete. */
@@ -151,6 +153,18 @@ export class StateSupervisor {
   /** The progress of the snapshot that is being received, for this node's status message. */
   get snapshotReport(): SnapshotReport | undefined {
     return this.#receiver.report
+  }
+
+  /** How far the node is with the check after its start, or with a snapshot. */
+  get progress(): Progress | undefined {
+    const bytesRead = this.#options.environment.diskBytesRead?.() ?? 0
+    const { report } = this.#receiver
+    if (report !== undefined) {
+      const verifiedBytes = report.isVerifying ? bytesRead - this.#bytesReadBeforeSnapshotCheck : 0
+      return { step: 'snapshot', bytes: report.receivedBytes + verifiedBytes }
+    }
+    // Later checks do not count, because a node repeats them without end while its disk is bad.
+    return this.#isVerifyingAtStart ? { step: 'verifying', bytes: bytesRead } : undefined
   }
 
   /** Counts of snapshots since the start. */
@@ -273,6 +287,8 @@ export class StateSupervisor {
     if (this.#isStopped) return
     this.#sender.tick({ isLowOnSpace: this.#options.spaceMonitor.isLow })
     this.#repair.tick()
+    if (this.#receiver.report?.isVerifying !== true)
+      this.#bytesReadBeforeSnapshotCheck = this.#options.environment.diskBytesRead?.() ?? 0
     const logAndState = this.#options.storage.logAndState
     if (logAndState === undefined || this.#options.replica.status.isStateLost) {
       void this.#options.deletionDetector.check()
