@@ -15,6 +15,7 @@ import type { Installation } from './installation.ts'
 import { volumePath } from './kubernetes.ts'
 import { login } from './login-case.ts'
 import { chart, type Release, releases, root } from './places.ts'
+import { slowStart } from './slow-start-case.ts'
 import { failure, rollback, upgrade } from './upgrade-cases.ts'
 
 export const cases = {
@@ -37,6 +38,7 @@ export const cases = {
   aliases,
   storage,
   login,
+  'slow-start': slowStart,
 }
 
 export type CaseName = keyof typeof cases
