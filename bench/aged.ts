@@ -92,7 +92,7 @@ async function addMemberBySnapshot(cluster: ProcessCluster): Promise<string> {
     const body = JSON.stringify({ id, http, p2p, peer })
     const response = await cluster.fetch('n1', '/v1/cluster/members', { method: 'POST', headers, body })
     assert(response.ok, await response.text())
-    await cluster.ready([id])
+    await cluster.ready([id], 180)
   })
   await eventually('a snapshot', async () => (await logOf(cluster, id)).includes('installed a snapshot'))
   return time
@@ -106,7 +106,7 @@ async function measure(name: string, ageing: Ageing): Promise<{ pauseMs: number;
   const stillAgeing = new Set(ageing.headStartBytes === undefined ? [] : cluster.ids)
   cluster.onOutputLine = (id, line) => void (line === 'aged' && stillAgeing.delete(id))
   for (const id of cluster.ids) cluster.start(id)
-  await cluster.ready()
+  await cluster.ready(cluster.ids, 180)
   // A node looks at its MANIFEST after each batch.
   const isAged = async () => (await put(cluster, 'n1', 'day', 10)) && stillAgeing.size === 0
   say(`ageing took ${await timed(() => eventually('the nodes to age', isAged, 600, 100))}`)
@@ -131,7 +131,7 @@ async function measure(name: string, ageing: Ageing): Promise<{ pauseMs: number;
   await cluster.kill(...cluster.ids)
   for (const id of cluster.ids) startWithoutAgeing(cluster, id)
   say(
-    `all killed, and ready again in ${await timed(() => cluster.ready())}, ${await describeResources(cluster)}`,
+    `all killed, and ready again in ${await timed(() => cluster.ready(cluster.ids, 180))}, ${await describeResources(cluster)}`,
   )
   for (const id of cluster.ids) {
     assert.equal((await (await cluster.fetch(id, '/v1/stores/default/keys/large')).bytes()).length, MiB)

@@ -38,14 +38,14 @@ const minRecordBytes = headerSize + 2
  * Appends records of tables that came and went, in whole blocks, so that LevelDB's own position in its block
  * stays right. Returns the bytes added: 0 if the file must first get another record from LevelDB.
  */
-export function growManifest(directory: string, bytes: number): number {
+export function growManifest(directory: string, bytes: number, keyBytes = 57): number {
   const descriptor = descriptorOf(manifestPathOf(directory))
   const { size } = fstatSync(descriptor)
   const offset = size % blockSize
   if (Math.min(offset, blockSize - offset) < minRecordBytes) return 0
   const added = Buffer.alloc(Math.ceil(bytes / blockSize) * blockSize)
   for (let end = blockSize - offset; end < added.length + blockSize; end += blockSize)
-    fillWithRecords(added.subarray(Math.max(0, end - blockSize), end))
+    fillWithRecords(added.subarray(Math.max(0, end - blockSize), end), keyBytes)
   return fstatSync(descriptor).size === size ? writeSync(descriptor, added) : 0
 }
 
@@ -53,7 +53,7 @@ export function growLog(directory: string, bytes: number): void {
   writeSync(descriptorOf(join(directory, 'LOG')), Buffer.alloc(bytes, 'a past compaction\n'))
 }
 
-function fillWithRecords(block: Buffer): void {
+function fillWithRecords(block: Buffer, keyBytes: number): void {
   let start = 0
   let at = headerSize
   const put = (...numbers: readonly number[]) => {
@@ -66,8 +66,7 @@ function fillWithRecords(block: Buffer): void {
     start = at
     at += headerSize
   }
-  const keyBytes = 57
-  while (block.length - at > 200) {
+  while (block.length - at > 2 * keyBytes + 80) {
     tableNumber += 1
     put(7, 1, tableNumber, 900_000, keyBytes)
     at += keyBytes

@@ -56,7 +56,7 @@ async function openState() {
     openRead: () =>
       state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000, valueBytes: 10 }),
     async age(bytes = reopenAtBytes.manifest + blockSize) {
-      growManifest(directory, bytes)
+      growManifest(directory, bytes, 1000)
       await tables.compact(everything, () => false)
     },
     async maintainFor(seconds: number, space = enoughSpace) {
