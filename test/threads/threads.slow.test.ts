@@ -42,6 +42,8 @@ describe('client threads', () => {
     const counted =
       /^trivet_http_request_duration_seconds_count\{method="GET",route="[^"]*keys[^"]*",status="200"\} (\d+)$/m
     expect(counted.exec(text)?.[1]).toBe('30')
+    await as('GET', path)
+    expect((await as('GET', '/metrics')).text).toContain('accesses_total{token="admin",store="default"} 32\n')
   })
 
   it('the metrics show the latency and errors of Redis commands from all client threads', async () => {
