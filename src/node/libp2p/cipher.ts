@@ -6,6 +6,7 @@
 // does not copy long frames into one buffer.
 
 import { createCipheriv, createDecipheriv, createSecretKey, type KeyObject } from 'node:crypto'
+import type { ConnectionEncrypter } from '@libp2p/interface'
 import type { ICryptoInterface } from '@libp2p/noise'
 import { asCrypto, defaultCrypto } from '@libp2p/noise/crypto'
 import { Uint8ArrayList } from 'uint8arraylist'
@@ -77,4 +78,36 @@ export const frameCrypto: ICryptoInterface = {
     decipher.final()
     return new Uint8ArrayList(...decrypted)
   },
+}
+
+/** Noise has 2^32 nonces for each direction. The margin is for the frames until the connection has ended. */
+const defaultMaxFrames = 2 ** 32 - 2 ** 24
+const maxPayloadBytes = 0xffff - authTagLength
+
+/**
+ * Ends each connection before its nonces are used up, so that the peers connect again with new keys. Noise
+ * would throw instead, and yamux lets that error end the process if the frame opens a stream.
+ */
+export function limitFrames(
+  encrypter: ConnectionEncrypter,
+  maxFrames = defaultMaxFrames,
+): ConnectionEncrypter {
+  for (const direction of ['secureInbound', 'secureOutbound'] as const) {
+    const secure = encrypter[direction].bind(encrypter)
+    encrypter[direction] = async (plainConnection, options) => {
+      const secured = await secure(plainConnection, options)
+      const { connection } = secured
+      const send = connection.send.bind(connection)
+      let frames = 0
+      connection.send = (bytes) => {
+        frames += Math.ceil(bytes.byteLength / maxPayloadBytes)
+        // The caller may still send more in this turn, which would throw on an aborted connection.
+        if (frames > maxFrames)
+          setImmediate(() => connection.abort(new Error('The connection needs new keys')))
+        return send(bytes)
+      }
+      return secured
+    }
+  }
+  return encrypter
 }

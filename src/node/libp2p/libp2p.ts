@@ -26,7 +26,7 @@ import { IncomingLane } from '../wire/incoming-lane.ts'
 import { type ByteStream, type Lane, laneOf, lanes } from '../wire/lanes.ts'
 import { encodeGreeting, minEncodedBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { acknowledgeProbes } from './bulk-throttle.ts'
-import { frameCrypto } from './cipher.ts'
+import { frameCrypto, limitFrames } from './cipher.ts'
 import { type InitialPeerKey, keyProof, readHelloWithKeyProof, requestAfterProof } from './key-proof.ts'
 import {
   type AdaptedConnection,
@@ -76,6 +76,8 @@ export type Libp2pOptions = {
   readonly handshakeTimeoutMs?: number
   /** How long one address of a peer is tried before the next one, in milliseconds. Default: 3,000. */
   readonly addressDialTimeoutMs?: number
+  /** A connection is replaced after it has sent this many frames. Default: just below noise's limit. */
+  readonly maxFrames?: number | undefined
   /**
    * How many non-members may be connected at once. A non-member stays connected only until it has been told
    * why it is refused. Default: 4.
@@ -90,6 +92,7 @@ export class Libp2pTransport implements Transport {
   readonly #listenAddress: string
   readonly #handshakeTimeoutMs: number
   readonly #addressDialTimeoutMs: number
+  readonly #maxFrames: number | undefined
   readonly #links = new Map<string, PeerLink>()
   readonly #peers = new Map<string, Peer>()
   /** The address at which each peer was last reached, by peer id. */
@@ -121,6 +124,7 @@ export class Libp2pTransport implements Transport {
     this.#listenAddress = options.listen
     this.#handshakeTimeoutMs = options.handshakeTimeoutMs ?? defaultHandshakeTimeoutMs
     this.#addressDialTimeoutMs = options.addressDialTimeoutMs ?? defaultAddressDialTimeoutMs
+    this.#maxFrames = options.maxFrames
     this.#hello = options.hello
     this.#keysFromClusterSecret = options.initialPeerKeys ?? []
     this.#gate = new PeerGate((peer) => this.#peers.has(peer), this.#refusals, options.maxNonMembers)
@@ -318,7 +322,9 @@ export class Libp2pTransport implements Transport {
       privateKey: this.#privateKey,
       addresses: { listen: [this.#listenAddress] },
       transports: [tcp()],
-      connectionEncrypters: [(components) => stopAtLastFrame(encrypter(components))],
+      connectionEncrypters: [
+        (components) => limitFrames(stopAtLastFrame(encrypter(components)), this.#maxFrames),
+      ],
       streamMuxers: muxerNames.map((name) =>
         withStreamNegotiationCheck(() => createMuxer(name), Object.values(protocols)),
       ),

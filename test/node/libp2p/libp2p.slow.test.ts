@@ -63,6 +63,7 @@ describe('libp2p', () => {
     hello: Partial<Hello> = {},
     handshakeTimeout = 1_000,
     addressDialTimeoutMs = 10_000,
+    maxFrames?: number,
   ) => {
     const key = await generatePeerKey()
     const port = await freePorts(1)
@@ -73,6 +74,7 @@ describe('libp2p', () => {
       hello: { clusterId: cluster, id, incarnation: 1, ...hello },
       handshakeTimeoutMs: handshakeTimeout,
       addressDialTimeoutMs,
+      maxFrames,
     })
     const recorder = new RecordingNode({ transport, peer: { peer: key.peer, id, addresses: [listen] } })
     started.push(recorder)
@@ -258,23 +260,27 @@ describe('libp2p', () => {
     )
   })
 
-  test('reconnects a link whose cipher fails, as it does after 2^32 frames', async () => {
-    const encrypt = vi.spyOn(frameCrypto, 'chaCha20Poly1305Encrypt')
-    onTestFinished(() => encrypt.mockRestore())
-    const { recorder: a } = await make('a')
-    const { recorder: b } = await make('b')
+  test('replaces a connection before its nonces are used up', async () => {
+    const { chaCha20Poly1305Encrypt: encrypt } = frameCrypto
+    let highestNonce = 0
+    const spy = vi
+      .spyOn(frameCrypto, 'chaCha20Poly1305Encrypt')
+      .mockImplementation((text, nonce, ...rest) => {
+        highestNonce = Math.max(highestNonce, Buffer.from(nonce).readUInt32LE(4))
+        return encrypt(text, nonce, ...rest)
+      })
+    onTestFinished(() => spy.mockRestore())
+    const { recorder: a } = await make('a', {}, 10_000, 10_000, 100)
+    const { recorder: b } = await make('b', {}, 10_000, 10_000, 100)
     await Promise.all([a.start([b]), b.start([a])])
     const isAnswered = () =>
       a.transport.request(b.id, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(5000) }).then(
         () => true,
         () => false,
       )
-    await eventually('a response', isAnswered)
-    encrypt.mockImplementationOnce(() => {
-      throw new Error('The nonces are used up')
-    })
-    await eventually('a response on a new connection', isAnswered)
-    expect(encrypt.mock.results.map(({ type }) => type)).toContain('throw')
+    for (let n = 0; n < 80; n++) await eventually('a response', isAnswered)
+    expect(highestNonce).toBeGreaterThanOrEqual(100)
+    expect(highestNonce).toBeLessThan(150)
   })
 
   test('reconnects a link every time it is cut', async () => {
