@@ -14,7 +14,7 @@ async function untilListening(bytes: number[]): Promise<readonly number[]> {
     return JSON.stringify([{ status: 503, body: JSON.stringify({ detail: 'It is checking.', progress }) }])
   }
   // The timeout is shorter than the pause between two polls.
-  using fleet = new Fleet(directory, 450, () => {})
+  using fleet = new Fleet({ ...directory, nodes: [], unknownNodes: [] }, 450, () => {})
   fleet.shellOf = () => ({ run }) as Shell
   await fleet.until('listening', machines.slice(0, 1))
   return bytes
