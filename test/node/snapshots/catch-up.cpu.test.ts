@@ -51,7 +51,8 @@ it.each(['stays', 'changes'])(
     await using cluster = scene.cluster
     await cluster.start(member)
     await scene.cutInTransfer()
-    await scene.write(70)
+    // After a minute of silence, only its snapshot keeps the log for the member.
+    await scene.write(leadership === 'stays' ? 65 : 10)
     if (leadership === 'changes') {
       cluster.node(leader).internals?.replica.transferLeadership(cluster.machine(sender).peer)
       await eventually('a new leader', async () => (await cluster.leader()) === sender)
