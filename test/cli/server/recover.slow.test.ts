@@ -189,6 +189,15 @@ describe('trivet recover', () => {
     expect(await readdir(data)).not.toContain('recovering')
   })
 
+  it('says that a member which is still opening its data may have the latest', async () => {
+    const body = JSON.stringify({ progress: { step: 'opening', bytes: 1 } })
+    await using server = createServer((_, answer) => answer.writeHead(503).end(body))
+    await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const { stdout, stderr } = await recover((await stoppedNodeDirectory([url, url])).data)
+    expect(`${stdout}${stderr}`).toContain('may have the latest data')
+  })
+
   it('trivet recover refuses to run if another member is ready, or if enough members are running to elect a leader', async () => {
     for (const ready of [true, false]) {
       const server = createServer((_, answer) => answer.writeHead(ready ? 200 : 503).end('{}'))
