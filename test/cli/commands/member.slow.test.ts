@@ -46,7 +46,7 @@ describe('trivet member', () => {
     expect(await run('add', 'n4', ...address)).toEqual({
       status: 0,
       stdout: 'n4 is a voter\n',
-      stderr: 'n4 is 4 entries behind, 95 %\n',
+      stderr: 'n4: disk-low\nn4 is 4 entries behind, 95 %\n',
     })
     expect(node.members.map(({ id }) => id)).toEqual(['n1', 'n2', 'n3', 'n4'])
   })
