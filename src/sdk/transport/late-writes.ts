@@ -3,9 +3,13 @@
 //
 // A burst may use nine tenths of its time in the queue. But under a lasting overload every write would then be
 // sent that late. So once the queue has cost a write its time, the writes that wait at that moment get only a third.
+//
+// An outage excuses such a loss, because the cluster may be idle afterwards. But a node that this client has swamped
+// is just as silent, and stays so until the client sends less. So the excuse ends when writes keep timing out in flight.
 // Times are values of `performance.now()`.
 
 type Write = { readonly deadline: number; readonly hasFailedAttempt: boolean }
+type Failure = { readonly mayHaveTakenEffect: boolean }
 
 export class LateWrites {
   readonly #callTimeoutMs: number
@@ -18,6 +22,10 @@ export class LateWrites {
   #lastOutcomeAt = Number.NEGATIVE_INFINITY
   /** The writes that began up to this time have waited through an outage. */
   #lastStartBeforeOutage = Number.NEGATIVE_INFINITY
+  /** The latest series of writes that timed out in flight. A pause of two timeouts ends a series. */
+  readonly #timeouts = { firstAt: Number.NEGATIVE_INFINITY, lastAt: Number.NEGATIVE_INFINITY }
+  /** Until this time, or the next outcome, the node counts as swamped. */
+  #swampedUntil = Number.NEGATIVE_INFINITY
 
   constructor(callTimeoutMs: number) {
     this.#callTimeoutMs = callTimeoutMs
@@ -26,8 +34,11 @@ export class LateWrites {
   }
 
   hasWaitedTooLong({ deadline, hasFailedAttempt }: Write, now: number): boolean {
-    const isInBacklog = deadline < this.#lastOverloadAt + this.#callTimeoutMs && !hasFailedAttempt
-    return deadline - now < (isInBacklog ? this.#overloadReserveMs : this.#reserveMs)
+    if (hasFailedAttempt) return deadline - now < this.#reserveMs
+    const startedAt = deadline - this.#callTimeoutMs
+    // A swamped node must first work off the writes that have timed out, so a write may wait for only a tenth.
+    if (now < this.#swampedUntil) return now - startedAt > this.#reserveMs
+    return deadline - now < (startedAt < this.#lastOverloadAt ? this.#overloadReserveMs : this.#reserveMs)
   }
 
   /** Called when a write's turn has come. If it returns true, the caller must fail the write. */
@@ -42,17 +53,27 @@ export class LateWrites {
   recordOutcome(now: number): void {
     this.#noticeOutage(now)
     this.#lastOutcomeAt = now
+    this.#swampedUntil = now
   }
 
   /** On a slow node the writes run out of time in flight, and so make room before any write is dropped. */
-  recordFailedAttempt(write: Write, now: number): void {
-    if (write.deadline - now < this.#reserveMs && this.#sentLate.has(write)) this.#recordLoss(write, now)
+  recordFailedAttempt(write: Write, { mayHaveTakenEffect }: Failure, now: number): void {
+    if (write.deadline - now >= this.#reserveMs) return
+    // A refused write leaves a node no work, so an outage with refusals stays an excuse however long it lasts.
+    if (mayHaveTakenEffect) {
+      if (now - this.#timeouts.lastAt > 2 * this.#callTimeoutMs) this.#timeouts.firstAt = now
+      this.#timeouts.lastAt = now
+    }
+    if (this.#sentLate.has(write)) this.#recordLoss(write, now)
   }
 
-  /** A write that has waited through an outage shows no overload, because the cluster may be idle afterwards. */
   #recordLoss({ deadline }: Write, now: number): void {
     this.#noticeOutage(now)
-    if (deadline - this.#callTimeoutMs > this.#lastStartBeforeOutage) this.#lastOverloadAt = now
+    const startedAt = deadline - this.#callTimeoutMs
+    const beganAmidTimeouts = this.#timeouts.firstAt < startedAt && startedAt < this.#timeouts.lastAt
+    if (beganAmidTimeouts || startedAt > this.#lastStartBeforeOutage) this.#lastOverloadAt = now
+    if (beganAmidTimeouts && now - this.#lastOutcomeAt > this.#callTimeoutMs)
+      this.#swampedUntil = now + this.#callTimeoutMs
   }
 
   /** In an outage no write is decided for so long that even the reserve for an overload would save none. */

@@ -44,11 +44,21 @@ it(
       timeoutMs: 5000,
       writesPerSecond: 600,
       pauseMs: 1000 / 1200,
+      burstCalls: 0,
       callCount: 18_000,
       sharedKeys: 18_000,
     }
     const { errorCodes } = await runProgram(today, { ...generateService(1, 'a slow node'), ...load })
     expect(load.callCount - errorCodes.length).toBeGreaterThan(0.8 * 15 * load.writesPerSecond)
+  }),
+)
+
+it.each([5, 8, 15])(
+  'a client does not take its own overload of busy keys for an outage: seed %i',
+  inVirtualTime(async (seed: number) => {
+    const program = generateService(seed, 'busy keys')
+    expect(program.burstCalls).toBeGreaterThan(0)
+    expect(await findLoss(today, { '0.7.0': releases['0.7.0'] }, program)).toBeUndefined()
   }),
 )
 

@@ -49,6 +49,8 @@ type Program = Surroundings & {
   readonly kinds: readonly (keyof typeof calls)[]
   readonly callCount: number
   readonly pauseMs: number
+  /** This many calls begin at once, before the first pause. */
+  readonly burstCalls?: number
   readonly valueKiB: number
   readonly sharedKeys: number
   readonly secrets: number
@@ -86,7 +88,7 @@ export function generateProgram(seed: number): Program {
 }
 
 /** A service that writes at a steady rate, through an outage or to a node that is too slow. Some calls must fail. */
-export function generateService(seed: number, hardship: 'an outage' | 'a slow node'): Program {
+export function generateService(seed: number, hardship: 'an outage' | 'a slow node' | 'busy keys'): Program {
   const random = new Random(seed)
   const timeoutMs = random.pick([2000, 5000])
   const plain = {
@@ -102,7 +104,7 @@ export function generateService(seed: number, hardship: 'an outage' | 'a slow no
     timeoutMs,
   }
   if (hardship === 'an outage') {
-    const forMs = (timeoutMs * (5 + random.below(16))) / 10
+    const forMs = (timeoutMs * (5 + random.below(random.pick([16, 16, 50])))) / 10
     const outage = { type: random.pick(['silent', 'no-leader'] as const), afterMs: 500, forMs }
     return {
       ...plain,
@@ -112,16 +114,23 @@ export function generateService(seed: number, hardship: 'an outage' | 'a slow no
       sharedKeys: random.pick([1, 3, 1000]),
     }
   }
-  // The node takes between a quarter and a half of a timeout for a session's 1,024 writes in flight.
-  const writesPerTimeout = 2000 + 500 * random.below(5)
-  const callsPerTimeout = writesPerTimeout * random.pick([1.5, 2])
+  // Writes of different keys queue only behind a session's 1,024 writes in flight, so they need higher rates.
+  const hasBusyKeys = hardship === 'busy keys'
+  const writesPerTimeout = random.pick(
+    hasBusyKeys ? [25, 50, 50, 100, 250] : [750, 1000, 1500, 2000, 3000, 4000],
+  )
+  const callsPerTimeout =
+    writesPerTimeout * random.pick(hasBusyKeys ? [0.8, 1.2, 1.5, 2, 3, 5] : [1.2, 1.5, 2])
+  const burstCalls = writesPerTimeout * random.pick([0, 0, 1, 2])
+  const callCount = burstCalls + Math.round((hasBusyKeys ? 10 : 5) * callsPerTimeout)
   return {
     ...plain,
-    kinds: ['set'],
+    kinds: hasBusyKeys ? plain.kinds : ['set'],
     writesPerSecond: (1000 * writesPerTimeout) / timeoutMs,
-    callCount: 4 * callsPerTimeout,
+    burstCalls,
+    callCount,
     pauseMs: timeoutMs / callsPerTimeout,
-    sharedKeys: 4 * callsPerTimeout,
+    sharedKeys: hasBusyKeys ? random.pick([1, 1, 3, 10, writesPerTimeout / 5]) : callCount,
   }
 }
 
@@ -140,10 +149,19 @@ export async function findLoss(
   if (completed >= 0.85 * program.callCount) return undefined
   for (const [version, release] of Object.entries(releases)) {
     const completedBefore = await completedBy(release)
-    if (completed < 0.85 * completedBefore)
+    if (completed < Math.min(0.85 * completedBefore, completedBefore - costOfDoubt(program)))
       return `${completed} calls succeed, and ${completedBefore} with ${version}: ${JSON.stringify(program)}`
   }
   return undefined
+}
+
+/**
+ * A client cannot tell a silent node from one that it has swamped, and takes the first two timeouts for an outage.
+ * Returns how many calls a wrong guess may cost. That number does not grow with the duration of the program.
+ */
+function costOfDoubt({ outage, timeoutMs, pauseMs, burstCalls, writesPerSecond = 0 }: Program): number {
+  if (outage?.type === 'silent' && outage.forMs >= 2 * timeoutMs) return timeoutMs / pauseMs
+  return burstCalls ? (2 * timeoutMs * writesPerSecond) / 1000 : 0
 }
 
 /**
@@ -184,6 +202,7 @@ type Run = { readonly errorCodes: readonly string[]; readonly longestCallMs: num
 /** Must be called in virtual time. */
 export async function runProgram({ connect, op }: Sdk, program: Program): Promise<Run> {
   const user = new AsyncLocalStorage<number>()
+  using _ = seedMathRandom()
   await using client = connect({
     endpoints: ['http://proxy.invalid'],
     token: program.secrets === 1 ? 'secret' : () => `secret-${user.getStore() ?? 0}`,
@@ -196,8 +215,9 @@ export async function runProgram({ connect, op }: Sdk, program: Program): Promis
   const errorCodes: string[] = []
   let longestCallMs = 0
   const call = async (n: number): Promise<void> => {
+    const pauseCount = Math.max(0, n - (program.burstCalls ?? 0))
     // Calls begin in steps of 10 ms, because a request for each call of a flood would take the test's time.
-    if (program.pauseMs > 0) await delay(10 * Math.round((n * program.pauseMs) / 10))
+    if (program.pauseMs > 0) await delay(10 * Math.round((pauseCount * program.pauseMs) / 10))
     const options = program.hasIdempotencyKeys ? { idempotencyKey: `${n}` } : {}
     const commit: CallInputs['commit'] = (...operations) =>
       client
@@ -225,4 +245,16 @@ export async function runProgram({ connect, op }: Sdk, program: Program): Promis
   }
   await Promise.all(Array.from({ length: program.callCount }, (_, n) => call(n)))
   return { errorCodes, longestCallMs }
+}
+
+/** Without a seed, the jitter of the backoff makes two runs through an outage differ by a tenth. */
+function seedMathRandom(): Disposable {
+  const original = Math.random
+  const random = new Random(1)
+  Math.random = () => random.below(1000) / 1000
+  return {
+    [Symbol.dispose]: () => {
+      Math.random = original
+    },
+  }
 }

@@ -12,11 +12,18 @@ const releases = {
   '0.7.1': await importReleasedSdk('0.7.1'),
 }
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
-const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 4)
+const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 5)
 
 it.each(Array.from({ length: seedCount }, (_, n) => firstSeed + n))(
   'on a slow node, about as many calls succeed as with any release: seed %i',
   inVirtualTime(async (seed: number) => {
     expect(await findLoss(today, releases, generateService(seed, 'a slow node'))).toBeUndefined()
+  }),
+)
+
+it.each(Array.from({ length: 6 * seedCount }, (_, n) => firstSeed + n))(
+  'with busy keys on a slow node, about as many calls succeed as with any release: seed %i',
+  inVirtualTime(async (seed: number) => {
+    expect(await findLoss(today, releases, generateService(seed, 'busy keys'))).toBeUndefined()
   }),
 )
