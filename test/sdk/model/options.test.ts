@@ -106,7 +106,7 @@ describe('a bound that is named but empty', () => {
     await store.deleteRange({ prefix: '', all: true })
     await store.typed(anything).deleteRange({ prefix: 'log/' })
     await store.list({ prefix: '', end: undefined })
-    await aborted(store.restore(new Blob(), { signal }))
+    await aborted(store.restore(new Blob([]), { signal }))
     await aborted(store.revert({ all: true, prefix: undefined, to: 1, signal }))
     await client.mintToken({ name: 'whole', stores: [{ store: 'default' }] })
     await client.updateToken('whole', { stores: ['default'] })
@@ -122,7 +122,7 @@ describe('a bound that is named but empty', () => {
       () => store.typed(anything, { prefix: undefined }).deleteRange({ all: true }),
     ],
     ['ifRevision of delete', () => store.delete('k', { ifRevision: undefined })],
-    ['prefix of restore is empty', () => aborted(store.restore(new Blob(), { prefix: '', signal }))],
+    ['prefix of restore is empty', () => aborted(store.restore(new Blob([]), { prefix: '', signal }))],
     ['by of revert is undefined', () => aborted(store.revert({ all: true, to: 1, by: undefined, signal }))],
     [
       'prefix of a grant of mintToken',
