@@ -7,12 +7,15 @@ import type { Installation } from './installation.ts'
 const startupProbe = { periodSeconds: 2, failureThreshold: 20 }
 const startSeconds = 60
 
-/** Stands in for much data: the node's reads of its files end only after `startSeconds`. */
+/** Stands in for much data: the files of the state open only after `startSeconds`. */
 const slowDisk = `
   import fs from "node:fs"
   import { syncBuiltinESMExports } from "node:module"
-  const { read } = fs
-  fs.read = (...args) => setTimeout(read, Math.max(0, ${startSeconds} - process.uptime()) * 1000, ...args)
+  const { open } = fs
+  fs.open = (path, ...rest) => {
+    const seconds = String(path).includes("/state-") ? ${startSeconds} - process.uptime() : 0
+    return seconds > 0 ? setTimeout(open, seconds * 1000, path, ...rest) : open(path, ...rest)
+  }
   syncBuiltinESMExports()`
 
 export async function slowStart(trivet: Installation): Promise<void> {
