@@ -32,6 +32,7 @@ holdUpgrade: false
 existingSecret: ""
 
 # The volume of each node. Kubernetes cannot change these in a StatefulSet. The class "-" means none.
+# It needs four times the data and its history, plus 4Gi. So 10Gi holds 1.5Gi.
 storage:
   size: 10Gi
   className: ""
