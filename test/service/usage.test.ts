@@ -53,3 +53,9 @@ it('a series that was idle for an hour gives its place to a new token, and other
   expect(Object.keys(totals)).toHaveLength(501)
   expect(scrape(100_000, [])).toEqual(totals)
 })
+
+it('the busiest new token gets a free series, so that short-lived tokens cannot hide it for good', () => {
+  const scrape = scraper()
+  scrape(0, tokenNames(499))
+  expect(scrape(1, ['brief 0', 'busy', 'brief 1', 'busy'])).toMatchObject({ busy: 2, '(other)': 2 })
+})

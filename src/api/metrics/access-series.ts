@@ -21,7 +21,8 @@ export class AccessSeries {
     const { known = [], unknown = [] } = Object.groupBy(accesses, (access) =>
       this.#series.has(keyOf(access)) ? 'known' : 'unknown',
     )
-    for (const access of [...known, ...unknown]) {
+    // The busiest new pairs come next, because short-lived tokens could otherwise take every free place.
+    for (const access of [...known, ...unknown.toSorted((a, b) => b.count - a.count)]) {
       const key = keyOf(access)
       const count = access.count + (this.#series.get(key)?.total.count ?? 0)
       this.#series.delete(key)
