@@ -1,11 +1,13 @@
 // Tests that Trivet's cipher produces the same bytes as libp2p's, so that nodes with either cipher understand
-// each other.
+// each other. Also tests how frames are counted.
 
 import { randomBytes } from 'node:crypto'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { ConnectionEncrypter } from '@libp2p/interface'
 import { defaultCrypto } from '@libp2p/noise/crypto'
 import { Uint8ArrayList } from 'uint8arraylist'
-import { expect, test } from 'vitest'
-import { frameCrypto } from '../../../src/node/libp2p/cipher.ts'
+import { expect, test, vi } from 'vitest'
+import { frameCrypto, limitFrames } from '../../../src/node/libp2p/cipher.ts'
 
 /** Splits the bytes into several chunks, as libp2p often does. */
 function listOf(bytes: Uint8Array): Uint8ArrayList {
@@ -43,3 +45,20 @@ for (const size of [0, 1, 600, 700, 5000, 8192, 65_519]) {
     expect(() => frameCrypto.chaCha20Poly1305Decrypt(encrypted, nonce, ad, new Uint8Array(32))).toThrow()
   })
 }
+
+test.each(['secureInbound', 'secureOutbound'] as const)(
+  'the frame limit of %s counts each frame of a long message',
+  async (direction) => {
+    const connection = { send: (_: Uint8Array) => true, abort: vi.fn() }
+    const secure = async () => ({ connection })
+    const encrypter = { secureInbound: secure, secureOutbound: secure }
+    limitFrames(encrypter as unknown as ConnectionEncrypter, 3)
+    await encrypter[direction]()
+    connection.send(new Uint8Array(2 * 65_519 + 1))
+    await nextTurn()
+    expect(connection.abort).not.toHaveBeenCalled()
+    connection.send(new Uint8Array(1))
+    await nextTurn()
+    expect(connection.abort).toHaveBeenCalled()
+  },
+)

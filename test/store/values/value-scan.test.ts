@@ -35,6 +35,7 @@ async function scanned(disk: MemoryDisk, liveRows: readonly Row[], maxPointers?:
   const reads: ValueLocation[] = []
   const found: string[] = []
   let passes = 0
+  let closeCount = 0
   const scan = scanWithValues(
     async function* (_, onRow) {
       for (const { key, value, location } of liveRows.toSorted((a, b) => a.key.compare(b.key)))
@@ -48,12 +49,18 @@ async function scanned(disk: MemoryDisk, liveRows: readonly Row[], maxPointers?:
         reads.push(location)
         return read(location)
       }
+      const close = files.close.bind(files)
+      files.close = () => {
+        closeCount += 1
+        return close()
+      }
       return files
     },
     maxPointers,
   )
   await Array.fromAsync(scan(Buffer.of(1), (key, value) => found.push(textOf(key, value))))
   expect(found.sort()).toEqual(liveRows.map(({ key, value }) => textOf(key, value)).sort())
+  expect(closeCount).toBe(passes)
   return { reads, passes }
 }
 
