@@ -122,6 +122,9 @@ export class Reopener {
         const checkpoint = await this.#level.createCheckpoint()
         closeCheckpoint = () => checkpoint.close()
         await checkLogs(checkpoint.directory)
+        // LevelDB may take a corrupt record for the end of its MANIFEST, and then silently drops all later tables.
+        const fault = await this.#manifest.findFaultInOldRecords()
+        if (fault !== undefined) throw corruptStateError(fault)
         const standIn = await checkpoint.open()
         this.#checkSameBatch(standIn)
         return this.#level.lock.write(async () => {

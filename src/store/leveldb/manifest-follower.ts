@@ -2,11 +2,13 @@
 // records are parsed.
 
 import { join } from 'node:path'
+import { realClock } from '../../runtime/clock.ts'
 import { Mutex } from '../../runtime/mutex.ts'
+import { TimeSlice } from '../../runtime/yielding.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { readFileFrom } from './level-files.ts'
-import { blockSize, type Manifest, readManifest } from './level-records.ts'
+import { blockSize, levelRecords, type Manifest, readManifest } from './level-records.ts'
 
 /** A parsed MANIFEST, with its file name and the number of bytes parsed. */
 type FollowedManifest = Manifest & { readonly name: string; readonly bytes: number }
@@ -29,6 +31,23 @@ export class ManifestFollower {
   /** About how many bytes of the file described no live table at the last `read`. */
   get obsoleteBytes(): number {
     return this.#fileBytes - this.#liveBytes
+  }
+
+  /** Checks the records that `read` has parsed once more. Returns their fault, or undefined if they are intact. */
+  async findFaultInOldRecords(): Promise<string | undefined> {
+    if (this.#manifest === undefined) return undefined
+    const { name, bytes } = this.#manifest
+    const file = await readFileFrom(realDisk, join(this.directory, name))
+    if (file.length < bytes) return `${name} has lost its end`
+    const timeSlice = new TimeSlice(realClock)
+    try {
+      for (const record of levelRecords(file.subarray(0, bytes)))
+        if (timeSlice.isOverAfter(record.length)) await timeSlice.yield()
+      return undefined
+    } catch (error) {
+      if (error instanceof LevelFormatError) return `${name}: ${error.message}`
+      throw error
+    }
   }
 
   /** Call this when LevelDB has replaced its MANIFEST. */

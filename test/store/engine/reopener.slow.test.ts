@@ -189,6 +189,28 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     ])
   })
 
+  it('reports corruption, and keeps its rows, if a record of its MANIFEST has rotted since it was read', async () => {
+    const { directory, tables, machine, state, manifestBytes } = await openState()
+    const recordStart = manifestBytes()
+    await tables.flushMemtable()
+    await tables.compact(everything, () => false)
+    // LevelDB takes a record that reaches past the end for a torn write, and deletes the tables that it lists.
+    const path = manifestPathOf(directory)
+    writeFileSync(path, readFileSync(path).fill(0x40, recordStart + 5, recordStart + 6), { flag: 'r+' })
+    // Under load the last batch is in the log, and so survives.
+    vi.spyOn(
+      LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> },
+      'compactRange',
+    ).mockResolvedValue()
+    await machine.run(set('a', 'new'))
+    await state.flush()
+    await expect(tables.reopen({ endLongReads: vi.fn(), onError: vi.fn() })).rejects.toMatchObject({
+      name: 'StateCorruptError',
+    })
+    const { items } = await state.reads.list({ store: 'default', limit: 10, maxBytes: 10_000 })
+    expect(items).toHaveLength(keys.length)
+  })
+
   it('fails with a disk error, also for a waiting read, if LevelDB cannot be opened again, and loses nothing', async () => {
     const { directory, state, age, openRead, maintainFor } = await openState()
     await age()
