@@ -70,6 +70,13 @@ async function openState() {
   }
 }
 
+function keepBatchesInLog(): void {
+  vi.spyOn(
+    LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> },
+    'compactRange',
+  ).mockResolvedValue()
+}
+
 describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
   it('reads no old record of its MANIFEST for a cleanup or a scrub, and sends none in a snapshot', async () => {
     const { directory, tables, state, age } = await openState()
@@ -176,10 +183,7 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
   ])('reports corruption instead of opening a log that has %s', async (_, damage, text) => {
     const { directory, machine, state, age, maintainFor } = await openState()
     await age()
-    vi.spyOn(
-      LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> },
-      'compactRange',
-    ).mockResolvedValue()
+    keepBatchesInLog()
     await machine.run(set('a', 'new'))
     await state.flush()
     for (const log of globSync(join(directory, '*.log'))) writeFileSync(log, damage(readFileSync(log)))
@@ -198,10 +202,7 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     const path = manifestPathOf(directory)
     writeFileSync(path, readFileSync(path).fill(0x40, recordStart + 5, recordStart + 6), { flag: 'r+' })
     // Under load the last batch is in the log, and so survives.
-    vi.spyOn(
-      LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> },
-      'compactRange',
-    ).mockResolvedValue()
+    keepBatchesInLog()
     await machine.run(set('a', 'new'))
     await state.flush()
     await expect(tables.reopen({ endLongReads: vi.fn(), onError: vi.fn() })).rejects.toMatchObject({
@@ -209,6 +210,25 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     })
     const { items } = await state.reads.list({ store: 'default', limit: 10, maxBytes: 10_000 })
     expect(items).toHaveLength(keys.length)
+  })
+
+  it('reports corruption if it comes back without its last batch', async () => {
+    const { directory, tables } = await openState()
+    keepBatchesInLog()
+    vi.spyOn(LevelOnDisk.prototype, 'open').mockImplementationOnce(function (this: LevelOnDisk) {
+      for (const log of globSync(join(directory, '*.log'))) writeFileSync(log, '')
+      return this.open()
+    })
+    const onError = vi.fn()
+    await expect(tables.reopen({ endLongReads: vi.fn(), onError })).rejects.toThrow('lack the last batch')
+    expect(onError).toHaveBeenCalledOnce()
+  })
+
+  it('syncs the name of its new MANIFEST', async () => {
+    const { directory, tables } = await openState()
+    const syncDirectory = vi.spyOn(realDisk, 'syncDirectory')
+    await tables.reopen({ endLongReads: vi.fn(), onError: vi.fn() })
+    expect(syncDirectory).toHaveBeenCalledWith(directory)
   })
 
   it('fails with a disk error, also for a waiting read, if LevelDB cannot be opened again, and loses nothing', async () => {
