@@ -60,15 +60,21 @@ export class DigestComparison {
    * this node, or confirm an agreement.
    *
    * `membersWithCopiedState` are the members whose data came as a snapshot. They count towards no majority,
-   * because they would only repeat the sender's error.
+   * because they would only repeat the sender's error. No agreement before `minConfirmingIndex` confirms.
    */
   compare(
     voters: readonly MemberId[],
     membersWithCopiedState: ReadonlySet<MemberId> = new Set(),
+    minConfirmingIndex = 0,
   ): ComparisonResult {
     const results = (this.#digestsByMember.get(this.#self) ?? [])
       .toSorted((one, other) => other.index - one.index)
       .flatMap((own) => this.#compareAt(own, voters, membersWithCopiedState) ?? [])
+      .map((result) =>
+        result.type === 'agreed' && result.index < minConfirmingIndex
+          ? { ...result, isConfirmed: false }
+          : result,
+      )
     const [latest] = results
     if (latest === undefined) return { type: 'nothing' }
     for (const result of results) {

@@ -49,6 +49,11 @@ export class DivergenceMonitor {
    * of its data.
    */
   readonly #appliedIndexes = new Map<MemberId, number>()
+  /**
+   * The index of this state at its first comparison. A snapshot contains its sender's last periodic digest,
+   * which may be older than the sender's error. So no digest before this index confirms a copy.
+   */
+  #firstComparedIndex: number | undefined
 
   constructor(options: DivergenceMonitorOptions) {
     const { self } = options
@@ -73,6 +78,7 @@ export class DivergenceMonitor {
   /** Forgets this node's earlier digests. Call this when a snapshot has replaced the state. */
   stateReplaced(): void {
     this.#forget(this.#options.self)
+    this.#firstComparedIndex = undefined
     this.#digestDispute = undefined
   }
 
@@ -98,8 +104,9 @@ export class DivergenceMonitor {
     recent.recordOwn(machine.digest)
     if (storage.unconfirmedCopyMarker.isSet) this.#membersWithUnconfirmedSnapshot.add(self)
     else this.#membersWithUnconfirmedSnapshot.delete(self)
+    this.#firstComparedIndex ??= machine.digest.index
     const result = chooseResultToActOn(
-      periodic.compare(voters, this.#membersWithUnconfirmedSnapshot),
+      periodic.compare(voters, this.#membersWithUnconfirmedSnapshot, this.#firstComparedIndex),
       recent.compare(voters, this.#membersWithUnconfirmedSnapshot),
     )
     if (result.type === 'diverged') {

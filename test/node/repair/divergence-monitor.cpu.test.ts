@@ -3,6 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { assert } from '../../../src/raft/assert.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
@@ -94,5 +95,35 @@ it(
     await writeSteadily(cluster, leader)
     expect(repairedIn(cluster)).toEqual([follower])
     await eventually(() => expect(problems()).toEqual([]))
+  }),
+)
+
+it(
+  'a copy of a wrong state does not outvote the right member by a digest from before the error (rule 9)',
+  inVirtualTime(async () => {
+    const sizes = { limits: { ...formatLimits, digestInterval: 32 }, thresholds: defaultThresholds }
+    await using cluster = await SimulatedCluster.start({
+      seed: 1,
+      bootstrapRecord: { valueBytes: 2 ** 20 },
+      parts: { segmentBytes: 4096, keptLogBytes: 0, maxLogBytes: 700_000, sizes },
+    })
+    const wrong = await cluster.leader()
+    const [copy = '', right = ''] = cluster.ids.filter((id) => id !== wrong)
+    // All members report a periodic digest, which the snapshot will contain.
+    await writeSteadily(cluster, wrong, { perSecond: 32, seconds: 1 })
+    await delay(1000)
+    cluster.partition([copy], [wrong, right])
+    for (let n = 0; n < 5; n++)
+      await Promise.all([cluster.set(wrong, 'filler', 'x'.repeat(500_000)), delay(700)])
+    applyWrongly(cluster, wrong)
+    await cluster.set(wrong, 'key', 'right')
+    await cluster.crash(right)
+    cluster.network.heal()
+    await eventually('a snapshot', () => cluster.node(copy).metrics().snapshots.installed > 0)
+    await delay(2000)
+    await writeSteadily(cluster, wrong, { perSecond: 30, seconds: 4 })
+    await cluster.start(right)
+    await delay(3000)
+    expect([repairedIn(cluster), await cluster.get(right, 'key')]).toEqual([[], 'right'])
   }),
 )
