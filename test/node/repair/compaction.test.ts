@@ -34,6 +34,12 @@ describe('compaction', () => {
     expect(lastCompactableIndex({ ...wide, indexesNeededByMembers: [10] })).toBe(3000 - 1025)
   })
 
+  it('keeps more than the limit only for a member that catches up from a snapshot (rule 26)', () => {
+    const lagging = limits({ indexesNeededByMembers: [10], maxLogBytes: 500 })
+    expect(lastCompactableIndex(lagging)).toBe(69)
+    expect(lastCompactableIndex({ ...lagging, catchUpIndexes: [40, 10] })).toBe(10)
+  })
+
   it('keeps some extra log entries before the oldest entry that a follower or a snapshot still needs (rule 26)', () => {
     expect(lastCompactableIndex(limits())).toBe(80)
     expect(lastCompactableIndex(limits({ indexesNeededByMembers: [100, 120] }))).toBe(80)
