@@ -16,7 +16,7 @@ export type Input = {
   readonly read: () => AsyncIterable<Buffer>
 }
 
-let isStdinUsed = false
+let usedStdin: NodeJS.ReadStream | undefined
 
 /**
  * Whether a path names an open file descriptor, such as `/dev/fd/3` or `/dev/stdin`. Callers treat such a
@@ -30,8 +30,9 @@ export async function openInput(path: string): Promise<Input> {
   // Read /dev/stdin through `process.stdin` instead of opening the path. Opening fails if standard input is a
   // socket, as it is under systemd or a parent Node process.
   if (path === '-' || path === '/dev/stdin') {
-    if (isStdinUsed) throw new Error('Only one argument can read standard input: use a file for the other.')
-    isStdinUsed = true
+    if (usedStdin === process.stdin)
+      throw new Error('Only one argument can read standard input: use a file for the other.')
+    usedStdin = process.stdin
     return { path, regularFileStats: undefined, read: () => process.stdin }
   }
   const stats = await stat(path)
