@@ -14,6 +14,7 @@ import type { Links } from './links.ts'
 
 const voter = 'n1'
 const cutMs = 5000
+const entriesPerDigest = 1024
 const writer = { store: 'writer', valueBytes: MiB, pauseMs: 100 } as const
 
 /** A prime, so that the sample has values of all sizes. */
@@ -131,6 +132,9 @@ export class LargeCluster {
       await Promise.all(sample.splice(-100).map((number) => compare('default', pairOf(number))))
     for (let number = 0; number < written; number++)
       await compare(writer.store, pairOf(number, writer.valueBytes))
+    // The status shows only periodic digests, and the replica's last one may have come with its snapshot.
+    for (let entry = 0; entry < entriesPerDigest; entry++)
+      await this.#nodes.client.store('default').delete('absent')
     await eventually(
       'the digests to agree',
       async () => {
