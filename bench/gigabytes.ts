@@ -3,6 +3,8 @@
 //
 // `node bench/gigabytes.ts [--gib 1,10] [--etcd-gib 5] [--trivet CHECKOUT]`. `--etcd-gib 0` leaves etcd out. The
 // temporary directory needs room for four times the largest size.
+//
+// The part for etcd has never run to its end: the learner of etcd 3.7.4 starts, but does not answer.
 
 import { parseArgs } from 'node:util'
 import type { Costs, StartAndJoin } from './gigabytes/costs.ts'
