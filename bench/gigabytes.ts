@@ -2,9 +2,7 @@
 // a write is lost, the digests differ, or a member needs a second snapshot.
 //
 // `node bench/gigabytes.ts [--gib 1,10] [--etcd-gib 5] [--trivet CHECKOUT]`. `--etcd-gib 0` leaves etcd out. The
-// temporary directory needs room for four times the largest size.
-//
-// The part for etcd has never run to its end: the learner of etcd 3.7.4 starts, but does not answer.
+// temporary directory needs room for four times the largest size, and for six times that of etcd.
 
 import { parseArgs } from 'node:util'
 import type { Costs, StartAndJoin } from './gigabytes/costs.ts'
@@ -14,6 +12,7 @@ import { Links } from './gigabytes/links.ts'
 import { LargeCluster } from './gigabytes/trivet.ts'
 import { load, machineFacts } from './machine.ts'
 import { table } from './report/markdown.ts'
+import type { Engine } from './systems/engine.ts'
 import { installedEtcd } from './systems/etcd.ts'
 import { startGrowing } from './systems/growing.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
@@ -48,8 +47,16 @@ function printCosts(title: string, costs: Readonly<Record<string, Costs>>): void
   console.log(`After ${inSeconds(process.uptime())}, the machine's load is ${load().words}.`)
 }
 
-/** Resolves with the costs at the size of etcd. */
-async function measureTrivet(): Promise<StartAndJoin | undefined> {
+async function compareWith(etcd: Engine, ours: StartAndJoin): Promise<void> {
+  const theirs = await measureEtcd(etcd, etcdSize)
+  printCosts(`${etcdSize} GiB, etcd ${etcd.version.split(',')[0]}`, theirs)
+  for (const what of ['clean start', 'start after a kill', 'new member'] as const)
+    console.log(
+      `${what}: Trivet takes ${(ours[what].seconds / theirs[what].seconds).toFixed(2)} times as long as etcd.`,
+    )
+}
+
+async function measure(etcd: Engine | undefined): Promise<void> {
   const trivet = await (options.trivet === undefined ? thisTrivet() : trivetAt(options.trivet))
   const links = new Links()
   const spares = 2 * sizes.length + 1
@@ -60,11 +67,10 @@ async function measureTrivet(): Promise<StartAndJoin | undefined> {
     startRelay: links.startRelay,
   })
   const cluster = new LargeCluster(nodes, links)
-  let besideEtcd: StartAndJoin | undefined
   for (const size of new Set([...sizes, etcdSize].filter((one) => one > 0).sort((a, b) => a - b))) {
     const costs = await cluster.startAndJoin(size)
     printCosts(`${size} GiB`, costs)
-    if (size === etcdSize) besideEtcd = costs
+    if (etcd !== undefined && size === etcdSize) await compareWith(etcd, costs)
     if (!sizes.includes(size)) continue
     const repaired = await cluster.repair()
     const joined = await cluster.joinWithCut()
@@ -79,19 +85,10 @@ async function measureTrivet(): Promise<StartAndJoin | undefined> {
       `The voter has needed ${cluster.voterMegabytes.toFixed(0)} MB. No write is lost, and the digests agree.`,
     )
   }
-  return besideEtcd
 }
 
 const etcd = etcdSize > 0 ? await installedEtcd() : undefined
 if (etcdSize > 0 && etcd === undefined)
   throw new Error('etcd is missing: install Go or etcd, or pass --etcd-gib 0.')
 for (const [name, value] of machineFacts()) console.log(`- ${name}: ${value}`)
-const ours = await measureTrivet()
-if (etcd !== undefined && ours !== undefined) {
-  const theirs = await measureEtcd(etcd, etcdSize)
-  printCosts(`${etcdSize} GiB, etcd ${etcd.version.split(',')[0]}`, theirs)
-  for (const what of ['clean start', 'start after a kill', 'new member'] as const)
-    console.log(
-      `${what}: Trivet takes ${(ours[what].seconds / theirs[what].seconds).toFixed(2)} times as long as etcd.`,
-    )
-}
+await measure(etcd)

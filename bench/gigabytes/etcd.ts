@@ -27,8 +27,11 @@ function peerUrlOf({ start }: NodePlan): string {
 }
 
 /** A learner fails the check of health, and serves only its local state. */
-async function hasLastKey(url: string): Promise<boolean> {
-  const { body } = await exchange(url, post('/v3/kv/range', { key: btoa(lastKey), serializable: true }))
+async function hasJoined(learnerUrl: string, leaderUrl: string): Promise<boolean> {
+  // After a snapshot, etcd 3.7 begins to serve only when it has applied another entry.
+  await exchange(leaderUrl, post('/v3/kv/put', { key: btoa('small') }))
+  const read = post('/v3/kv/range', { key: btoa(lastKey), serializable: true })
+  const { body } = await exchange(learnerUrl, read, { timeoutMs: 250 })
   return body.includes('"kvs"')
 }
 
@@ -54,7 +57,8 @@ export async function measureEtcd(etcd: Engine, gibibytes: number): Promise<Star
     nodes.push(withFlags(first, `--initial-cluster=n1=${peerUrlOf(first)}`))
     learner = withFlags(second, '--initial-cluster-state=existing')
     data = join(directory, 'n1')
-    return { ...layout, nodes, isReady: (url) => (url === first.url ? layout.isReady(url) : hasLastKey(url)) }
+    const isReady = (url: string) => (url === first.url ? layout.isReady(url) : hasJoined(url, first.url))
+    return { ...layout, nodes, isReady }
   }
   await using cluster = await Cluster.start({ ...etcd, layOut })
   await fill(cluster.url('n1'), gibibytes)

@@ -132,14 +132,17 @@ export class LargeCluster {
       await Promise.all(sample.splice(-100).map((number) => compare('default', pairOf(number))))
     for (let number = 0; number < written; number++)
       await compare(writer.store, pairOf(number, writer.valueBytes))
+    const readDigests = async () =>
+      (await client.cluster()).members.map(({ digest }) => JSON.stringify(digest))
+    const earlier = await readDigests()
     // The status shows only periodic digests, and the replica's last one may have come with its snapshot.
     for (let entry = 0; entry < entriesPerDigest; entry++)
       await this.#nodes.client.store('default').delete('absent')
     await eventually(
       'the digests to agree',
       async () => {
-        const digests = (await client.cluster()).members.map(({ digest }) => JSON.stringify(digest))
-        return digests.length === 2 && digests[0] !== undefined && digests[0] === digests[1]
+        const [first, second] = await readDigests()
+        return first !== undefined && first === second && !earlier.includes(first)
       },
       120,
     )
