@@ -5,7 +5,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import { toMilliseconds } from '../support/duration.ts'
 import { isInstance } from '../support/runtime.ts'
-import { checkOptions, refuseDeleteGuards } from './options.ts'
+import { checkDeleteGuards, checkOptions } from './options.ts'
 import type { Bytes, ContentOptions, NewExpiry, SetOptions, Ttl, Value, WriteOptions } from './types.ts'
 
 type KeyAddress = { readonly store: string; readonly key: string }
@@ -194,9 +194,9 @@ export function setOperation(
   return withExpiry(operation, options)
 }
 
-/** The type of `op.delete` hides `options`, so that the compiler refuses them too. */
+/** The type of `op.delete` hides `options`, so that the compiler refuses them. */
 function deleteOperation(store: StoreOrTyped, key: string, options?: unknown): DeleteOperation {
-  refuseDeleteGuards(options)
+  checkDeleteGuards(options)
   return recordStoreHandle(store, {
     op: 'delete',
     store: storeNameOf(underlyingStoreOf(store)),
@@ -205,7 +205,7 @@ function deleteOperation(store: StoreOrTyped, key: string, options?: unknown): D
 }
 
 function deletePrefixOperation(store: StoreName, prefix: string, options?: unknown): DeletePrefixOperation {
-  refuseDeleteGuards(options)
+  checkDeleteGuards(options)
   if (prefix !== '')
     return recordStoreHandle(store, {
       op: 'deletePrefix',

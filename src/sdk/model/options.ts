@@ -248,23 +248,21 @@ export function warnOfEmptyBounds<Options extends object>(
   }
 }
 
-/** The options that are meant to keep a delete from taking effect, each with what a transaction uses instead. */
-const adviceByDeleteGuard = {
-  ifRevision: 'use check.revision, or compare the revision inside transact',
-  dryRun: 'use deleteRange for a dry run',
-}
-
 /**
  * A delete in a transaction has no options, but a caller without TypeScript may pass some. Throws
- * `invalid-request` if ignoring them could delete a key that the caller wants to keep.
+ * `invalid-request` for a dry run, which would delete. `ifRevision` only causes a warning, because the program is
+ * right if its transaction also reads or checks the key.
  */
-export function refuseDeleteGuards(options: unknown): void {
+export function checkDeleteGuards(options: unknown): void {
   if (options === undefined) return
-  for (const [field, advice] of Object.entries(adviceByDeleteGuard)) {
-    if ((Object(options)[field] ?? false) === false) continue
-    const message = `${field} is not an option of a delete in a transaction; ${advice}`
-    throw new TrivetError('invalid-request', message, { field })
+  const { dryRun, ifRevision } = Object(options)
+  if (dryRun) {
+    const message = 'dryRun is not an option of a delete in a transaction; use deleteRange for a dry run'
+    throw new TrivetError('invalid-request', message, { field: 'dryRun' })
   }
+  if ((ifRevision ?? false) === false) return
+  const subject = 'ifRevision is not an option of a delete in a transaction'
+  warnOnce(subject, `${subject}, and is ignored; use check.revision, or compare the revision inside transact`)
 }
 
 function reportUnknownOption(call: CallName, name: string, value: unknown): void {

@@ -16,7 +16,7 @@ import {
   type StoreName,
   underlyingStoreOf,
 } from '../model/operations.ts'
-import { refuseDeleteGuards } from '../model/options.ts'
+import { checkDeleteGuards } from '../model/options.ts'
 import type { Bytes, ContentOptions, Entry, Value } from '../model/types.ts'
 import type { LifecycleScope } from '../support/scope.ts'
 import { abortable } from '../support/sleep.ts'
@@ -267,7 +267,7 @@ function createTransactionHandle(attempt: TransactionAttempt): Transaction {
     },
     setJson,
     delete(store, key, options?: unknown) {
-      refuseDeleteGuards(options)
+      checkDeleteGuards(options)
       const deleteOperation = op.delete(...storeAndKeyOf(store, key))
       attempt.write(deleteOperation)
       for (const { lastReadByKey } of readsBySchema.values()) lastReadByKey.delete(keyId(deleteOperation))

@@ -42,12 +42,12 @@ describe('an unsupported option', () => {
     ['watch', (options) => store.watch(options), { startRevision: 3 }],
     ['lock', (options) => store.lock('k', options), { timeout: '1s' }],
     ['op.set', (options) => op.set(store, 'k', '', options), { ifRevision: 3 }],
-    ['op.delete', (options) => withExtraArgument(op.delete, options), { ifRevision: 3 }],
+    ['op.delete', (options) => withExtraArgument(op.delete, options), { dryRun: true }],
     ['op.deletePrefix', (options) => withExtraArgument(op.deletePrefix, options), { dryRun: true }],
     [
       'tx.delete',
       (options) => client.transact((tx) => withExtraArgument(tx.delete, options)),
-      { ifRevision: 0 },
+      { dryRun: true },
     ],
     ['transact', (options) => client.transact(() => {}, options), { dryRun: true }],
     ['commit', (options) => client.transaction().commit(options), { dryRun: true }],
@@ -85,10 +85,23 @@ describe('an unsupported option', () => {
   })
 })
 
-it.each([3, null, { ttl: '1h' }, { ifRevision: undefined, dryRun: false }])(
+it.each([3, null, { ttl: '1h' }, { ifRevision: undefined, dryRun: false }, { dryRun: '' }, { dryRun: 0 }])(
   'a delete in a transaction ignores the harmless argument %j',
   (extra) => expect(withExtraArgument(op.delete, extra)).toEqual(op.delete('default', 'k')),
 )
+
+it('a delete in a transaction warns of ifRevision, and still deletes the key that it has read', async () => {
+  warnedNames.clear()
+  const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+  await store.set('k', 'v')
+  await client.transact(async (tx) => {
+    const entry = await tx.getEntry('default', 'k')
+    withExtraArgument(tx.delete, { ifRevision: entry?.revision })
+  })
+  expect(await store.get('k')).toBeUndefined()
+  expect(withExtraArgument(op.delete, { ifRevision: 3 })).toEqual(op.delete('default', 'k'))
+  expect(warn.mock.calls).toEqual([[expect.stringContaining('ifRevision is not an option of a delete')]])
+})
 
 describe('a bound that is named but empty', () => {
   const anything = {
