@@ -44,9 +44,9 @@ export function parseLuaScript(source: Buffer): {
 type LuaScriptsOfToken = { readonly sources: Map<string, Buffer>; bytes: number; usedAt: number }
 
 /**
- * Caches the Lua scripts of each token on one thread. When the cache is full, it drops the scripts of idle
- * tokens, because old secrets would otherwise fill it for good. Then it evicts scripts of the token that uses
- * the most bytes.
+ * Caches the Lua scripts of each token on one thread. When the cache is full, it evicts scripts of the token
+ * that uses the most bytes. While idle tokens use over half of the cache, it chooses only among them, because
+ * old secrets would otherwise fill it for good.
  */
 export class LuaScriptCache {
   readonly #scriptsByToken = new Map<string, LuaScriptsOfToken>()
@@ -74,8 +74,7 @@ export class LuaScriptCache {
     parseLuaScript(source)
     const entryBytes = entryOverheadBytes + source.length
     const now = performance.now()
-    if (this.#totalBytes + entryBytes > maxCacheBytes) this.#flushIdleTokens(now)
-    while (this.#totalBytes + entryBytes > maxCacheBytes) this.#evictOneScript()
+    while (this.#totalBytes + entryBytes > maxCacheBytes) this.#evictOneScript(now)
     const tokenScripts = this.#scriptsByToken.get(tokenHash) ?? { sources: new Map(), bytes: 0, usedAt: now }
     // Copy the source into a buffer of its own. A slice of the request or of Node's buffer pool would keep
     // that whole buffer in memory.
@@ -101,13 +100,12 @@ export class LuaScriptCache {
     this.#scriptsByToken.delete(tokenHash)
   }
 
-  #flushIdleTokens(now: number): void {
-    for (const [tokenHash, { usedAt }] of this.#scriptsByToken)
-      if (now - usedAt >= maxIdleMs) this.flush(tokenHash)
-  }
-
-  #evictOneScript(): void {
-    const [tokenHash, { sources }] = [...this.#scriptsByToken].reduce((max, next) =>
+  #evictOneScript(now: number): void {
+    const tokens = [...this.#scriptsByToken]
+    const idleTokens = tokens.filter(([, { usedAt }]) => now - usedAt >= maxIdleMs)
+    const idleBytes = idleTokens.reduce((sum, [, { bytes }]) => sum + bytes, 0)
+    const candidates = idleBytes > maxCacheBytes / 2 ? idleTokens : tokens
+    const [tokenHash, { sources }] = candidates.reduce((max, next) =>
       next[1].bytes > max[1].bytes ? next : max,
     )
     const [leastRecentSha = ''] = sources.keys()

@@ -187,3 +187,13 @@ it('a full script cache drops the scripts of idle tokens first, so that old secr
   expect(shas.filter((sha) => cache.get('new', sha))).toEqual(shas)
   expect(cache.get('steady', steady)).toBeDefined()
 })
+
+it('a token that runs its script once a day keeps it, although other tokens fill the cache', () => {
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+  onTestFinished(() => clock.mockRestore())
+  const cache = new LuaScriptCache()
+  const daily = cache.add('daily', Buffer.from('return 1'))
+  clock.mockReturnValue(86_400_000)
+  for (let n = 0; n < 20; n++) cache.add(`greedy ${n % 3}`, Buffer.alloc(maxLuaScriptBytes, n))
+  expect(cache.get('daily', daily)).toBeDefined()
+})
