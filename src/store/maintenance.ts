@@ -36,7 +36,6 @@ type MaintenanceOptions = {
   readonly clock: Clock
   /** Whether the state has failed, or is being closed. */
   readonly isStopped: () => boolean
-  readonly endLongReads: () => Promise<void>
   /** Called with an error of LevelDB or of the value files. */
   readonly onError: (error: unknown) => void
 }
@@ -202,8 +201,8 @@ export class StateMaintenance {
   }
 
   async #reopen(): Promise<void> {
-    const { database, clock, endLongReads, onError } = this.#options
-    const isReopened = await database.tables?.reopen({ endLongReads, onError })
+    const { database, clock, onError } = this.#options
+    const isReopened = await database.tables?.reopen({ onError })
     if (!isReopened) this.#nextReopenAt = clock.monotonic() + reopenRetryMs
   }
 

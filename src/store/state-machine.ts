@@ -179,7 +179,6 @@ export class StateMachine {
     this.#maintenance = new StateMaintenance({
       ...componentOptions,
       isStopped: () => this.#guard.isStopped,
-      endLongReads: () => this.#rangeReads.endLongReads(),
       onError: (error) => this.#writer.fail(classifyLevelError(error, 'written')),
     })
     this.#changeFeed.follow({ onPurged: (purge) => this.#maintenance.schedulePurgeErasure(purge) })

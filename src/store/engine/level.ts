@@ -340,6 +340,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
       {
         lock: this.lock,
         getSync: (key) => super.getSync(key),
+        areFilesGone: () => this.trackedFiles.isGone(),
         flushMemtable: this.tables.flushMemtable,
         createCheckpoint: () => this.createCheckpoint(),
         open: () => this.open({ createIfMissing: false }),

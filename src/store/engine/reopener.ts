@@ -26,9 +26,6 @@ const MiB = 1024 * 1024
  */
 export const reopenAtBytes = { manifest: 4 * MiB, log: 32 * MiB } as const
 
-/** Long reads can postpone the reopening until a file has this many times its limit. */
-export const overdueFactor = 8
-
 /**
  * How long the reopening waits for pinned iterators, in milliseconds. New reads wait meanwhile, so it does not
  * begin while an older iterator is open.
@@ -36,8 +33,6 @@ export const overdueFactor = 8
 const iteratorWaitMs = 250
 
 export type ReopenOptions = {
-  /** Closes the pinned iterators of long reads. It is called only if the reopening is overdue. */
-  readonly endLongReads: () => Promise<void>
   /** Called if the database has become unusable, before any waiting read or batch finds it closed. */
   readonly onError: (error: unknown) => void
 }
@@ -47,6 +42,7 @@ type SyncRows = { getSync(key: Uint8Array): Uint8Array | undefined }
 /** The LevelDB itself. Its `getSync` never reads the stand-in. */
 type ReopenableLevel = SyncRows & {
   readonly lock: ReadWriteLock
+  areFilesGone(): Promise<boolean>
   flushMemtable(): Promise<void>
   createCheckpoint(): Promise<{
     readonly directory: string
@@ -83,7 +79,8 @@ export class Reopener {
   get isDue(): boolean {
     const [oldest] = this.#iterators
     const hasLongRead = oldest !== undefined && realClock.monotonic() - oldest.openedAt > iteratorWaitMs
-    return this.#hasReached(hasLongRead ? overdueFactor : 1)
+    if (hasLongRead) return false
+    return this.#manifest.obsoleteBytes >= reopenAtBytes.manifest || this.#logBytes >= reopenAtBytes.log
   }
 
   /** Wraps the assembly and the write of every batch. `lastKey` is the key of the batch's last row. */
@@ -110,10 +107,12 @@ export class Reopener {
   }
 
   /**
-   * Resolves with false if an iterator or a lack of file descriptors was in the way. After a rejection nothing
-   * more may be written. The database must be neither compacted nor closed meanwhile.
+   * Resolves with false if an iterator, missing files or a lack of file descriptors were in the way. After a
+   * rejection nothing more may be written. The database must be neither compacted nor closed meanwhile.
    */
   async reopen(options: ReopenOptions): Promise<boolean> {
+    // The open files may be the last copy of the data, and a checkpoint would recreate a moved directory.
+    if (await this.#level.areFilesGone()) return false
     // Otherwise LevelDB would replay a whole memtable from its log while reads wait.
     await this.#level.flushMemtable()
     let closeCheckpoint: (() => Promise<void>) | undefined
@@ -128,11 +127,7 @@ export class Reopener {
         const standIn = await checkpoint.open()
         this.#checkSameBatch(standIn)
         return this.#level.lock.write(async () => {
-          if (!(await this.#waitForIterators())) {
-            if (!this.#hasReached(overdueFactor)) return false
-            await options.endLongReads()
-            if (!(await this.#waitForIterators())) return false
-          }
+          if (!(await this.#waitForIterators())) return false
           await this.#closeAndOpen(standIn, options)
           return true
         })
@@ -164,13 +159,6 @@ export class Reopener {
     } finally {
       this.#standIn = undefined
     }
-  }
-
-  #hasReached(factor: number): boolean {
-    return (
-      this.#manifest.obsoleteBytes >= factor * reopenAtBytes.manifest ||
-      this.#logBytes >= factor * reopenAtBytes.log
-    )
   }
 
   /** Resolves with whether all pinned iterators were closed in time. */

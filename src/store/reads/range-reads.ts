@@ -149,11 +149,6 @@ export class RangeReads {
       if (view.heldDiskBytes > maxHeldDiskBytes) await this.#close(view, holdsSpaceError)
   }
 
-  /** Ends all long reads, so that LevelDB can be reopened. */
-  async endLongReads(): Promise<void> {
-    for (const view of this.#longReads.readers) await this.#close(view, blocksReopeningError)
-  }
-
   #close(view: RangeView, errorForReader?: () => Error): Promise<void> {
     this.#longReads.remove(view)
     return view.close(errorForReader)
@@ -237,13 +232,6 @@ function tooSlowError(): TrivetError {
   return new TrivetError(
     'overloaded',
     'This node has ended the listing, because slow listings held too much memory: read it faster, or in pages',
-  )
-}
-
-function blocksReopeningError(): TrivetError {
-  return new TrivetError(
-    'overloaded',
-    'This node has ended the listing, because it had to reopen its database: repeat it, or read it in pages',
   )
 }
 

@@ -11,7 +11,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
-import { overdueFactor, reopenAtBytes } from '../../../src/store/engine/reopener.ts'
+import { reopenAtBytes } from '../../../src/store/engine/reopener.ts'
 import { blockSize, encodeManifest, readManifest } from '../../../src/store/leveldb/level-records.ts'
 import { metaKey } from '../../../src/store/rows/row-keys.ts'
 import { hasProcfs } from '../../../src/testing/chaos/cluster/local-nodes.ts'
@@ -123,7 +123,7 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     const repeat = async (step: () => Promise<unknown>) => {
       while (reopenings < 10) await step().then(() => nextTurn())
     }
-    const options = { endLongReads: vi.fn(), onError: vi.fn() }
+    const options = { onError: vi.fn() }
     await Promise.all([
       repeat(async () => (await tables.reopen(options)) && reopenings++),
       repeat(async () => {
@@ -146,34 +146,31 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     ])
     await state.verifyRows()
     expect(readsWhileClosed).toBeGreaterThan(0)
-    expect(options.endLongReads).not.toHaveBeenCalled()
+    expect(options.onError).not.toHaveBeenCalled()
     expect(states.failures).toEqual([])
   })
 
-  it('lets a long read finish before it is reopened', async () => {
+  it('lets a long read finish before it is reopened, however large its files are', async () => {
     const { tables, reopen, age, openRead, maintainFor, manifestBytes } = await openState()
-    await age()
+    await age(9 * reopenAtBytes.manifest)
     const read = await openRead()
     await maintainFor(900)
     expect(reopen).not.toHaveBeenCalled()
     // A read may also begin just before the reopening takes the lock.
-    expect(await tables.reopen({ endLongReads: () => assert.fail(), onError: vi.fn() })).toBe(false)
+    expect(await tables.reopen({ onError: vi.fn() })).toBe(false)
     expect(await Array.fromAsync(read.pages())).toHaveLength(keys.length)
     await maintainFor(2)
     expect(manifestBytes()).toBeLessThan(1000)
   })
 
-  it('ends long reads once the reopening is overdue, but not while a lack of descriptors prevents it anyway', async () => {
-    const { reopen, age, openRead, maintainFor, manifestBytes } = await openState()
-    const [early, late] = [await openRead(), await openRead()]
-    await age(overdueFactor * reopenAtBytes.manifest + blockSize)
+  it('tries again each minute while it lacks descriptors', async () => {
+    const { reopen, age, maintainFor, manifestBytes } = await openState()
+    await age()
     const link = vi.spyOn(realDisk, 'link').mockRejectedValue(new Error('Too many open files'))
     await maintainFor(890)
     expect(reopen.mock.calls.length).toBeLessThan(20)
-    expect(await Array.fromAsync(early.pages())).toHaveLength(keys.length)
     link.mockRestore()
     await eventually('a new MANIFEST', () => maintainFor(60).then(() => manifestBytes() < 1000))
-    await expect(Array.fromAsync(late.pages())).rejects.toMatchObject({ code: 'overloaded' })
     expect(states.failures).toEqual([])
   })
 
@@ -205,7 +202,7 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     keepBatchesInLog()
     await machine.run(set('a', 'new'))
     await state.flush()
-    await expect(tables.reopen({ endLongReads: vi.fn(), onError: vi.fn() })).rejects.toMatchObject({
+    await expect(tables.reopen({ onError: vi.fn() })).rejects.toMatchObject({
       name: 'StateCorruptError',
     })
     const { items } = await state.reads.list({ store: 'default', limit: 10, maxBytes: 10_000 })
@@ -220,14 +217,14 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
       return this.open()
     })
     const onError = vi.fn()
-    await expect(tables.reopen({ endLongReads: vi.fn(), onError })).rejects.toThrow('lack the last batch')
+    await expect(tables.reopen({ onError })).rejects.toThrow('lack the last batch')
     expect(onError).toHaveBeenCalledOnce()
   })
 
   it('syncs the name of its new MANIFEST', async () => {
     const { directory, tables } = await openState()
     const syncDirectory = vi.spyOn(realDisk, 'syncDirectory')
-    await tables.reopen({ endLongReads: vi.fn(), onError: vi.fn() })
+    await tables.reopen({ onError: vi.fn() })
     expect(syncDirectory).toHaveBeenCalledWith(directory)
   })
 

@@ -18,8 +18,7 @@ async function setUp() {
   return {
     level,
     shell: (line: string) => execFileSync('sh', ['-ec', line], { cwd }),
-    reopen: async () =>
-      expect(await level.tables?.reopen({ endLongReads: async () => {}, onError: () => {} })).toBe(true),
+    reopen: async () => expect(await level.tables?.reopen({ onError: () => {} })).toBe(true),
     expectGone: async (isGone: boolean) =>
       expect([await level.trackedFiles?.isGone(), level.trackedFiles?.isGoneBlocking()]).toEqual([
         isGone,
@@ -42,6 +41,17 @@ it.each([
   shell(line)
   await expectGone(isGone)
 })
+
+it.each(['mv state moved', 'mv state moved; cp -R moved state'])(
+  'after `%s`, LevelDB is not reopened, and no file changes',
+  async (line) => {
+    const { level, shell } = await setUp()
+    await level.write([{ key: Buffer.from('key'), value: Buffer.from('value') }], realClock)
+    const files = shell(`${line}; ls -R`).toString()
+    const outcome = await level.tables?.reopen({ onError: () => {} }).catch((error: unknown) => error)
+    expect([outcome, shell('ls -R').toString()]).toEqual([false, files])
+  },
+)
 
 it('raises no alarm while the node itself compacts, reopens, closes and removes LevelDB', async () => {
   const { level, shell, reopen, expectGone } = await setUp()
