@@ -1,6 +1,7 @@
 // Stops a command whose user typed a flag that prevents writes, if npm or another flag has swallowed it.
 
 import type { Command } from 'commander'
+import { describeProcess } from './describe-process.ts'
 
 const protectingFlags = ['--dry-run', '--check', '--if-absent']
 
@@ -32,7 +33,26 @@ export function refuseLostFlags(command: Command, args: readonly string[]): void
 /** npm takes each flag before `--` as its own setting, and passes only a variable on. */
 export function isKeptByNpm(flag: string): boolean {
   const variable = `npm_config_${flag.slice(2).replaceAll('-', '_')}`
-  return process.env[variable] === 'true' && npmRunCommands.includes(process.env['npm_command'] ?? '')
+  return (
+    process.env[variable] === 'true' &&
+    npmRunCommands.includes(process.env['npm_command'] ?? '') &&
+    !isPartOfPackaging()
+  )
+}
+
+/** An `npm run` in a script of `npm publish --dry-run` inherits the variable, and overwrites `npm_command`. */
+function isPartOfPackaging(): boolean {
+  try {
+    for (let pid = process.ppid; pid > 0; ) {
+      const { parent, command } = describeProcess(pid)
+      if (/^npm (publish|pack)( |$)/.test(command)) return true
+      pid = parent
+    }
+    return false
+  } catch {
+    // An ancestor has ended or is hidden. In doubt, nothing is written.
+    return false
+  }
 }
 
 export function keptByNpmText(flag: string): string {

@@ -9,6 +9,7 @@ import { type OpenApiFixture, startOpenApiFixture } from '../api/openapi-fixture
 import { secrets } from '../support/bootstrap.ts'
 import { trivetHere } from '../support/cli-in-process.ts'
 import { shell, temporaryDirectory } from '../support/cli-process.ts'
+import { mainFile } from '../support/executable.ts'
 
 let fixture: OpenApiFixture
 let client: Client
@@ -152,6 +153,15 @@ describe('a swallowed flag', () => {
     const env = { npm_command: npmCommand, [`npm_config_${setting}`]: 'true' }
     expect(await trivet(line, { env })).toMatchObject({ status })
     expect(await value()).toBe('new')
+  })
+
+  it('a script that npm pack --dry-run runs through npm run still writes', async () => {
+    const cwd = await temporaryDirectory()
+    const scripts = { prepack: 'npm run seed', seed: `"${process.execPath}" "${mainFile}" set a seeded` }
+    await writeFile(join(cwd, 'package.json'), JSON.stringify({ name: 'shop', version: '1.0.0', scripts }))
+    const env = { ...connection(), npm_config_update_notifier: 'false', npm_config_ignore_scripts: 'false' }
+    expect(await shell('npm pack --dry-run', { cwd, env })).toMatchObject({ status: 0 })
+    expect(await value()).toBe('seeded')
   })
 
   it("the clone's npm scripts also stop a command that has no --dry-run", async () => {

@@ -1,10 +1,9 @@
 // Reads the lines that the user types into the terminal, but only while this process is in the foreground,
 // because the system suspends a background job that reads.
 
-import { execFileSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
 import { createInterface, type Interface } from 'node:readline'
 import { isatty } from 'node:tty'
+import { describeProcess } from '../describe-process.ts'
 
 /** A shell sends no signal when it brings a running job to the foreground, so that needs polling. */
 const foregroundPollMs = 1000
@@ -58,36 +57,4 @@ export function readTypedLines(onLine: (line: string) => void, onError: (error: 
 function isInForeground(): boolean {
   const { group, foregroundGroup } = describeProcess(process.pid)
   return group === foregroundGroup
-}
-
-type ProcessDescription = Readonly<Record<'pid' | 'parent' | 'group' | 'foregroundGroup', number>> & {
-  readonly command: string
-}
-
-function describeProcess(pid: number): ProcessDescription {
-  const [parent, group, foregroundGroup, ...words] = existsSync('/proc/self/stat')
-    ? fieldsFromProc(pid)
-    : fieldsFromPs(pid)
-  return {
-    pid,
-    parent: Number(parent),
-    group: Number(group),
-    foregroundGroup: Number(foregroundGroup),
-    command: words.join(' '),
-  }
-}
-
-function fieldsFromProc(pid: number): readonly (string | undefined)[] {
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  const [_state, parent, group, _session, _terminal, foregroundGroup] = stat
-    .slice(stat.lastIndexOf(')') + 2)
-    .split(' ')
-  return [parent, group, foregroundGroup, ...readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')]
-}
-
-function fieldsFromPs(pid: number): readonly string[] {
-  const columns = ['ppid=', 'pgid=', 'tpgid=', 'args='].flatMap((name) => ['-o', name])
-  return execFileSync('ps', [...columns, '-p', String(pid)], { encoding: 'utf8' })
-    .trim()
-    .split(/\s+/)
 }
