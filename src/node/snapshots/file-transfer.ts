@@ -137,7 +137,8 @@ class FileTransfer {
 
 /** Returns the chunk in a response, and throws for any other kind of response. */
 export function chunkOf(response: PeerResponse): Chunk {
-  if (response.type !== 'chunk') throw new Error(reasonOf(response))
+  // Without the prefix, an error of the sender's disk would read like one of this node's disk.
+  if (response.type !== 'chunk') throw new Error(`The sender refuses: ${reasonOf(response)}`)
   return response
 }
 

@@ -201,7 +201,7 @@ export class SnapshotReceiver {
     this.lastRefusal = undefined
     if (header.type === 'snapshot') return header
     this.lastRefusal = `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
-    throw new Error(reasonOf(header))
+    throw new Error(this.lastRefusal)
   }
 
   async #download(source: MemberId, header: SnapshotHeader, { mayNotFit = false } = {}): Promise<boolean> {

@@ -44,8 +44,8 @@ export class SnapshotSpace {
   async formatThatFits(fileBytes: number): Promise<'files' | 'rows' | undefined> {
     const neededBytes = this.#neededBytes(fileBytes)
     if ((await this.#measure()) >= neededBytes) return 'files'
-    // Half of a value file may be garbage, and rows have none. Their size is unknown, so they get one try.
-    if (!this.#hasRunOutOfSpace && this.#freeBytes - minFreeBytes >= fileBytes / 2) return 'rows'
+    // Rows have no garbage, and the file system may compress them. So only a try shows whether they fit.
+    if (!this.#hasRunOutOfSpace && this.#freeBytes > minFreeBytes) return 'rows'
     this.#shortage = shortageOf(neededBytes)
     return undefined
   }

@@ -73,5 +73,8 @@ test.each([chunkBytes, 300_001, 1_500_000])(
 
 test('closes a snapshot file only after all its writes have ended if a chunk fails', async () => {
   const last = ['write', 'write', 'close']
-  expect(await transfer({ failAt: 5 * chunkBytes })).toMatchObject({ result: 'Error: gone', last })
+  expect(await transfer({ failAt: 5 * chunkBytes })).toMatchObject({
+    result: 'Error: The sender refuses: gone',
+    last,
+  })
 })

@@ -111,10 +111,23 @@ describe('a snapshot whose sender falls silent', () => {
   )
 })
 
+it.each(['holdSnapshot', 'sendChunk'])('asks the next member if a full one refuses %s', async (refused) => {
+  await using testStates = new TestStates()
+  const ask = respondWith((await createSender(testStates)).sender)
+  const { run, seen } = await createReceiver(async (peer, request): Promise<PeerResponse> => {
+    if (seen.slept.length > 20) seen.needed = undefined
+    return peer === 'b' && request.type === refused
+      ? { type: 'refused', reason: 'IO error: 000003.log: No space left on device' }
+      : ask(peer, request)
+  })
+  await run()
+  expect(seen.offered).toHaveLength(1)
+})
+
 describe('a member without room for a snapshot', () => {
   it('names both numbers, downloads nothing, and asks ever more seldom', async () => {
-    const { alarms, downloads, pins } = await play({ fileBytes: 900 * MiB, freeBytes: () => 400 * MiB })
-    expect([...alarms]).toEqual(['its disk has 400 MiB free, but a snapshot needs 900 MiB'])
+    const { alarms, downloads, pins } = await play({ fileBytes: 900 * MiB, freeBytes: () => 40 * MiB })
+    expect([...alarms]).toEqual(['its disk has 40 MiB free, but a snapshot needs 900 MiB'])
     expect([downloads, pins.length]).toEqual([0, 16])
   })
 
@@ -135,7 +148,7 @@ describe('a member without room for a snapshot', () => {
     expect([downloads, ...alarms]).toEqual([16, expect.stringContaining('ran out of space')])
   })
 
-  it.each([true, false])('tries the rows once, because they have no garbage (they fit: %s)', async (fit) => {
+  it.each([true, false])('tries the rows once, which may need far less room (they fit: %s)', async (fit) => {
     await using testStates = new TestStates()
     const ask = respondWith((await createSender(testStates)).sender)
     const { receiver, run, seen } = await createReceiver(
@@ -148,7 +161,7 @@ describe('a member without room for a snapshot', () => {
       {
         freeBytes: async (): Promise<number> => {
           if (seen.slept.length > 100) seen.needed = undefined
-          return (!fit && receiver.report?.receivedBytes ? 63 : 600) * MiB
+          return (!fit && receiver.report?.receivedBytes ? 63 : 300) * MiB
         },
       },
     )
