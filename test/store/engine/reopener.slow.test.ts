@@ -13,6 +13,7 @@ import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { reopenAtBytes } from '../../../src/store/engine/reopener.ts'
 import { blockSize, encodeManifest, readManifest } from '../../../src/store/leveldb/level-records.ts'
+import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
 import { metaKey } from '../../../src/store/rows/row-keys.ts'
 import { hasProcfs } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -207,6 +208,17 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     })
     const { items } = await state.reads.list({ store: 'default', limit: 10, maxBytes: 10_000 })
     expect(items).toHaveLength(keys.length)
+  })
+
+  it('notices that its MANIFEST has lost whole records since it was read', async () => {
+    const { directory, tables } = await openState()
+    const path = manifestPathOf(directory)
+    const olderRecords = readFileSync(path)
+    await tables.flushMemtable()
+    const follower = new ManifestFollower(directory)
+    await follower.read()
+    writeFileSync(path, olderRecords)
+    expect(await follower.findFaultInOldRecords()).toMatch('has lost its end')
   })
 
   it('reports corruption if it comes back without its last batch', async () => {
