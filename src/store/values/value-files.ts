@@ -332,9 +332,10 @@ export class ValueFiles {
 
   /**
    * Reads a row. Throws `StateCorruptError` if the file is truncated. The caller verifies the row's checksum.
+   * `into` must be at least as large as the row.
    */
-  async read({ file, position, size }: ValueLocation): Promise<Buffer> {
-    const row = Buffer.allocUnsafe(size)
+  async read({ file, position, size }: ValueLocation, into?: Buffer): Promise<Buffer> {
+    const row = into?.subarray(0, size) ?? Buffer.allocUnsafe(size)
     const handle = this.#getHandle(file)
     const bytesRead = await handle.read(position, row).catch((error: unknown) => {
       throw readFailure(error, file)
@@ -361,18 +362,20 @@ export class ValueFiles {
   /**
    * Yields all rows of a file in order, each with up to `maxFirstBytes` of its content. Throws
    * `StateCorruptError` if a row's header is corrupt, or if the file is truncated.
+   *
+   * `firstBytes` is valid only until the next row, because the reads share one buffer. With a new buffer for
+   * each row, V8 spends most of a long start in full garbage collections.
    */
   async *scanRows(file: number, maxFirstBytes = rowPrefixSize): AsyncGenerator<ValueFileRow, void> {
     const { size: end } = this.#getOpenFile(file)
-    let readBuffer: Buffer = Buffer.alloc(0)
+    let sharedBuffer = Buffer.alloc(0)
+    let readBuffer: Buffer = sharedBuffer
     let bufferStart = 0
     const readBytesAt = async (at: number, length: number): Promise<Buffer> => {
       if (at < bufferStart || at + length > bufferStart + readBuffer.length) {
-        readBuffer = await this.read({
-          file,
-          position: at,
-          size: Math.min(end - at, Math.max(length, scanReadBytes)),
-        })
+        const size = Math.min(end - at, Math.max(length, scanReadBytes))
+        if (size > sharedBuffer.length) sharedBuffer = Buffer.allocUnsafe(size)
+        readBuffer = await this.read({ file, position: at, size }, sharedBuffer)
         bufferStart = at
       }
       return readBuffer.subarray(at - bufferStart, at - bufferStart + length)
@@ -395,7 +398,7 @@ export class ValueFiles {
       yield {
         key,
         location: { file, position, size },
-        firstBytes: Buffer.from(headerAndFirstBytes.subarray(rowHeaderBytes + keySize)),
+        firstBytes: headerAndFirstBytes.subarray(rowHeaderBytes + keySize),
       }
       at = position + size
     }

@@ -114,7 +114,7 @@ export class ValueSweeper {
         if (this.#isStopped) return undefined
         const key = findKeyPointingTo(row)
         if (key !== undefined) {
-          liveRows.push({ ...row, key })
+          liveRows.push({ ...row, key, firstBytes: Buffer.from(row.firstBytes) })
           liveBytes += bytesInFile(row.key, row.location)
         }
         await yieldIfDue()
