@@ -5,14 +5,25 @@
 // sent that late. So once the queue has cost a write its time, the writes that wait at that moment get only a third.
 //
 // An outage excuses such a loss, because the cluster may be idle afterwards. But a node that this client has swamped
-// is just as silent, and stays so until the client sends less. So the excuse ends when writes keep timing out in flight.
+// decides no write in time either, until the client sends less. So the excuse ends when writes keep timing out in
+// flight at a node that answers a health check.
 // Times are values of `performance.now()`.
 
 type Write = { readonly deadline: number; readonly hasFailedAttempt: boolean }
-type Failure = { readonly mayHaveTakenEffect: boolean }
+type Failure = { readonly endpoint: string; readonly mayHaveTakenEffect: boolean }
+
+/** Writes that timed out in flight. A pause of two timeouts ends a series. */
+type TimeoutSeries = {
+  lastAt: number
+  lastEndpoint: string
+  /** When a node first answered a health check during this series. */
+  reachedAt?: number
+  isProbing?: boolean
+}
 
 export class LateWrites {
   readonly #callTimeoutMs: number
+  readonly #isReachable: (endpoint: string) => Promise<boolean>
   /** The time that a write must have left to be sent: usually, and under an overload. */
   readonly #reserveMs: number
   readonly #overloadReserveMs: number
@@ -22,13 +33,14 @@ export class LateWrites {
   #lastOutcomeAt = Number.NEGATIVE_INFINITY
   /** The writes that began up to this time have waited through an outage. */
   #lastStartBeforeOutage = Number.NEGATIVE_INFINITY
-  /** The latest series of writes that timed out in flight. A pause of two timeouts ends a series. */
-  readonly #timeouts = { firstAt: Number.NEGATIVE_INFINITY, lastAt: Number.NEGATIVE_INFINITY }
+  #timeouts: TimeoutSeries | undefined
   /** Until this time, or the next outcome, the node counts as swamped. */
   #swampedUntil = Number.NEGATIVE_INFINITY
 
-  constructor(callTimeoutMs: number) {
+  /** `isReachable` sends a health check, and never rejects. */
+  constructor(callTimeoutMs: number, isReachable: (endpoint: string) => Promise<boolean>) {
     this.#callTimeoutMs = callTimeoutMs
+    this.#isReachable = isReachable
     this.#reserveMs = callTimeoutMs / 10
     this.#overloadReserveMs = callTimeoutMs * (2 / 3)
   }
@@ -57,23 +69,36 @@ export class LateWrites {
   }
 
   /** On a slow node the writes run out of time in flight, and so make room before any write is dropped. */
-  recordFailedAttempt(write: Write, { mayHaveTakenEffect }: Failure, now: number): void {
+  recordFailedAttempt(write: Write, { endpoint, mayHaveTakenEffect }: Failure, now: number): void {
     if (write.deadline - now >= this.#reserveMs) return
     // A refused write leaves a node no work, so an outage with refusals stays an excuse however long it lasts.
-    if (mayHaveTakenEffect) {
-      if (now - this.#timeouts.lastAt > 2 * this.#callTimeoutMs) this.#timeouts.firstAt = now
-      this.#timeouts.lastAt = now
-    }
+    if (mayHaveTakenEffect)
+      this.#timeouts = Object.assign(this.#timeoutsAt(now) ?? {}, { lastAt: now, lastEndpoint: endpoint })
     if (this.#sentLate.has(write)) this.#recordLoss(write, now)
   }
 
   #recordLoss({ deadline }: Write, now: number): void {
     this.#noticeOutage(now)
     const startedAt = deadline - this.#callTimeoutMs
-    const beganAmidTimeouts = this.#timeouts.firstAt < startedAt && startedAt < this.#timeouts.lastAt
+    const timeouts = this.#timeoutsAt(now)
+    if (timeouts !== undefined) void this.#probe(timeouts)
+    const beganAmidTimeouts =
+      timeouts?.reachedAt !== undefined && timeouts.reachedAt < startedAt && startedAt < timeouts.lastAt
     if (beganAmidTimeouts || startedAt > this.#lastStartBeforeOutage) this.#lastOverloadAt = now
     if (beganAmidTimeouts && now - this.#lastOutcomeAt > this.#callTimeoutMs)
       this.#swampedUntil = now + this.#callTimeoutMs
+  }
+
+  #timeoutsAt(now: number): TimeoutSeries | undefined {
+    const timeouts = this.#timeouts
+    return timeouts !== undefined && now - timeouts.lastAt <= 2 * this.#callTimeoutMs ? timeouts : undefined
+  }
+
+  async #probe(timeouts: TimeoutSeries): Promise<void> {
+    if (timeouts.isProbing || timeouts.reachedAt !== undefined) return
+    timeouts.isProbing = true
+    if (await this.#isReachable(timeouts.lastEndpoint)) timeouts.reachedAt = performance.now()
+    timeouts.isProbing = false
   }
 
   /** In an outage no write is decided for so long that even the reserve for an overload would save none. */

@@ -25,6 +25,8 @@ import type { HttpRequest, SendOptions } from './shared-request.ts'
 /** How long a probe waits for a node's response. */
 const probeTimeoutMs = 2000
 
+type HealthPath = '/livez' | '/readyz'
+
 /** How a client reaches its endpoints. */
 export type Transport = {
   readonly exchange: HttpExchangeFunction
@@ -139,7 +141,18 @@ export class Sender {
   }
 
   /** Records which node is at an address. Resolves with true if the node passes this health check. */
-  async probe(address: string, path: '/livez' | '/readyz'): Promise<boolean> {
+  async probe(address: string, path: HealthPath): Promise<boolean> {
+    const status = await this.#healthStatus(address, path)
+    return status !== undefined && status >= 200 && status < 300
+  }
+
+  /** False if nothing responds, or a proxy finds no node. A proxy that hides the health check shows no outage. */
+  async isReachable(address: string): Promise<boolean> {
+    const status = await this.#healthStatus(address, '/livez')
+    return status !== undefined && status < 500
+  }
+
+  async #healthStatus(address: string, path: HealthPath): Promise<number | undefined> {
     try {
       const signal = anySignal(this.#closeAborter.signal, AbortSignal.timeout(probeTimeoutMs))
       signal.throwIfAborted()
@@ -152,10 +165,10 @@ export class Sender {
       }
       const { status, headers } = await this.#exchange(buildUrl(address, path), request)
       this.#endpoints.recordNode(address, headers.get(fieldNames.node), headers.get(fieldNames.leader))
-      return status >= 200 && status < 300
+      return status
     } catch {
       // No error is reported here, because a real request to this address will report it.
-      return false
+      return undefined
     } finally {
       this.#dropIdleIfClosed(address)
     }

@@ -156,11 +156,10 @@ export async function findLoss(
 }
 
 /**
- * A client cannot tell a silent node from one that it has swamped, and takes the first two timeouts for an outage.
- * Returns how many calls a wrong guess may cost. That number does not grow with the duration of the program.
+ * If a burst swamps a node, the client takes the first two timeouts for an outage.
+ * Returns how many calls that may cost. That number does not grow with the duration of the program.
  */
-function costOfDoubt({ outage, timeoutMs, pauseMs, burstCalls, writesPerSecond = 0 }: Program): number {
-  if (outage?.type === 'silent' && outage.forMs >= 2 * timeoutMs) return timeoutMs / pauseMs
+function costOfDoubt({ timeoutMs, burstCalls, writesPerSecond = 0 }: Program): number {
   return burstCalls ? (2 * timeoutMs * writesPerSecond) / 1000 : 0
 }
 

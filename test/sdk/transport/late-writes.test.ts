@@ -1,20 +1,33 @@
 // Which queued writes a client still sends, after its earlier writes have failed for some time.
 
-import { expect, it } from 'vitest'
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it, vi } from 'vitest'
+import { connect } from '../../../src/sdk/index.ts'
+import type { Fetch } from '../../../src/sdk/transport/exchange.ts'
 import { LateWrites } from '../../../src/sdk/transport/late-writes.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import { fetchThrough } from '../releases/surroundings.ts'
 
 const timeoutMs = 5000
 const quarterHourMs = 15 * 60_000
+const endpoint = 'http://proxy.invalid'
 
 const writeFrom = (startedAt: number) => ({ deadline: startedAt + timeoutMs, hasFailedAttempt: false })
+const reachable = () => Promise.resolve(true)
+const unreachable = () => Promise.resolve(false)
 
 /** No write is decided. After one timeout, writes keep running out of time, in flight and in the queue. */
-function fail(lateWrites: LateWrites, { from = 0, until = 0, mayHaveTakenEffect = true }): LateWrites {
+async function fail(
+  lateWrites: LateWrites,
+  { from = 0, until = 0, mayHaveTakenEffect = true },
+): Promise<void> {
+  using clock = vi.spyOn(performance, 'now')
   for (let now = from + timeoutMs; now <= until; now += 100) {
-    lateWrites.recordFailedAttempt(writeFrom(now - timeoutMs), { mayHaveTakenEffect }, now)
+    clock.mockReturnValue(now)
+    lateWrites.recordFailedAttempt(writeFrom(now - timeoutMs), { endpoint, mayHaveTakenEffect }, now)
     lateWrites.dropIfLate(writeFrom(now - timeoutMs), now)
+    await Promise.resolve()
   }
-  return lateWrites
 }
 
 function longestWaitMs(lateWrites: LateWrites, now: number): number {
@@ -24,19 +37,70 @@ function longestWaitMs(lateWrites: LateWrites, now: number): number {
 }
 
 it.each([
-  ['a silence of two timeouts', 4500, { until: 2 * timeoutMs }],
-  ['a longer silence', 500, { until: 2 * timeoutMs + 100 }],
-  ['a quarter of an hour of silence', 500, { until: quarterHourMs }],
-  ['a quarter of an hour of refusals', 4500, { until: quarterHourMs, mayHaveTakenEffect: false }],
-])('after %s, a write may have waited for %i ms', (_, waitMs, outage) => {
-  expect(longestWaitMs(fail(new LateWrites(timeoutMs), outage), outage.until)).toBe(waitMs)
+  ['two timeouts at a swamped node', 4500, reachable, { until: 2 * timeoutMs }],
+  ['a longer time at a swamped node', 500, reachable, { until: 2 * timeoutMs + 100 }],
+  ['a quarter of an hour at a swamped node', 500, reachable, { until: quarterHourMs }],
+  ['a quarter of an hour of silence', 4500, unreachable, { until: quarterHourMs }],
+  ['a quarter of an hour of refusals', 4500, reachable, { until: quarterHourMs, mayHaveTakenEffect: false }],
+])('after %s, a write may have waited for %i ms', async (_, waitMs, isReachable, outage) => {
+  const lateWrites = new LateWrites(timeoutMs, isReachable)
+  await fail(lateWrites, outage)
+  expect(longestWaitMs(lateWrites, outage.until)).toBe(waitMs)
 })
 
-it('a long silence costs later writes nothing, even in the next outage', () => {
-  const lateWrites = fail(new LateWrites(timeoutMs), { until: quarterHourMs })
+it('a long overload costs later writes nothing, even in the next outage', async () => {
+  const lateWrites = new LateWrites(timeoutMs, reachable)
+  await fail(lateWrites, { until: quarterHourMs })
   lateWrites.recordOutcome(quarterHourMs)
   expect(longestWaitMs(lateWrites, quarterHourMs)).toBe(1600)
   expect(longestWaitMs(lateWrites, quarterHourMs + timeoutMs)).toBe(4500)
   const outage = { from: quarterHourMs + 2 * timeoutMs, until: quarterHourMs + 4 * timeoutMs }
-  expect(longestWaitMs(fail(lateWrites, outage), outage.until)).toBe(4500)
+  await fail(lateWrites, outage)
+  expect(longestWaitMs(lateWrites, outage.until)).toBe(4500)
 })
+
+it('sends one health check at a time, until one is answered', async () => {
+  const secondCheck = Promise.withResolvers<boolean>()
+  const isReachable = vi.fn(() => secondCheck.promise).mockImplementationOnce(unreachable)
+  const lateWrites = new LateWrites(timeoutMs, isReachable)
+  await fail(lateWrites, { until: 3 * timeoutMs })
+  secondCheck.resolve(true)
+  await fail(lateWrites, { from: 2 * timeoutMs, until: 6 * timeoutMs })
+  expect(isReachable.mock.calls).toEqual([[endpoint], [endpoint]])
+})
+
+/** Writes one key twice a second through 13 s of silence. Returns how many writes have failed all three tries. */
+async function failuresThroughSilence(healthStatus?: number): Promise<number> {
+  const outage = { type: 'silent', afterMs: 3000, forMs: 13_000 } as const
+  const node = fetchThrough({ roundTripMs: 20, commitMs: 2, uplinkMbits: 1000, maxBodyKiB: 1024, outage })
+  const fetch: Fetch = async (url, request) =>
+    healthStatus !== undefined && url.endsWith('/livez')
+      ? new Response('', { status: healthStatus })
+      : node(url, request)
+  await using client = connect({ endpoints: [endpoint], token: 'secret', timeout: timeoutMs, fetch })
+  const write = () => client.store('default').set('key', '')
+  const writes = Array.from({ length: 40 }, (_, n) =>
+    delay(500 * n)
+      .then(write)
+      .catch(write)
+      .catch(write),
+  )
+  return (await Promise.allSettled(writes)).filter(({ status }) => status === 'rejected').length
+}
+
+it.each([
+  ['no response', undefined],
+  ["a proxy's 502", 502],
+])(
+  'three tries outlast an outage of less than three timeouts, if the health check gets %s',
+  inVirtualTime(async (_: string, status: number | undefined) => {
+    expect(await failuresThroughSilence(status)).toBe(0)
+  }),
+)
+
+it.each([200, 404])(
+  'a client sheds queued writes if its writes time out and the health check gets %i',
+  inVirtualTime(async (status: number) => {
+    expect(await failuresThroughSilence(status)).toBeGreaterThan(0)
+  }),
+)
