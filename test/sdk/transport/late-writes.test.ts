@@ -69,12 +69,38 @@ it('sends one health check at a time, until one is answered', async () => {
   expect(isReachable.mock.calls).toEqual([[endpoint], [endpoint]])
 })
 
+it('sends the health check to the endpoint of the latest timeout', async () => {
+  const isReachable = vi.fn(reachable)
+  const lateWrites = new LateWrites(timeoutMs, isReachable)
+  const failure = { endpoint: 'http://earlier.invalid', mayHaveTakenEffect: true }
+  lateWrites.recordFailedAttempt(writeFrom(0), failure, timeoutMs)
+  await fail(lateWrites, { until: timeoutMs })
+  expect(isReachable.mock.calls).toEqual([[endpoint]])
+})
+
+it('a health check that is answered when an outage ends shows no overload', async () => {
+  const check = Promise.withResolvers<boolean>()
+  const lateWrites = new LateWrites(timeoutMs, () => check.promise)
+  await fail(lateWrites, { until: 3 * timeoutMs })
+  check.resolve(true)
+  const until = 3 * timeoutMs + 500
+  await fail(lateWrites, { from: 2 * timeoutMs, until })
+  expect(longestWaitMs(lateWrites, until)).toBe(4500)
+})
+
+it('refusals that follow a timeout show no overload', async () => {
+  const lateWrites = new LateWrites(timeoutMs, reachable)
+  await fail(lateWrites, { until: timeoutMs })
+  await fail(lateWrites, { until: 3 * timeoutMs, mayHaveTakenEffect: false })
+  expect(longestWaitMs(lateWrites, 3 * timeoutMs)).toBe(4500)
+})
+
 /** Writes one key twice a second through 13 s of silence. Returns how many writes have failed all three tries. */
 async function failuresThroughSilence(healthStatus?: number): Promise<number> {
   const outage = { type: 'silent', afterMs: 3000, forMs: 13_000 } as const
   const node = fetchThrough({ roundTripMs: 20, commitMs: 2, uplinkMbits: 1000, maxBodyKiB: 1024, outage })
   const fetch: Fetch = async (url, request) =>
-    healthStatus !== undefined && url.endsWith('/livez')
+    healthStatus !== undefined && url === `${endpoint}/livez`
       ? new Response('', { status: healthStatus })
       : node(url, request)
   await using client = connect({ endpoints: [endpoint], token: 'secret', timeout: timeoutMs, fetch })
@@ -90,6 +116,7 @@ async function failuresThroughSilence(healthStatus?: number): Promise<number> {
 
 it.each([
   ['no response', undefined],
+  ["a proxy's 500", 500],
   ["a proxy's 502", 502],
 ])(
   'three tries outlast an outage of less than three timeouts, if the health check gets %s',
