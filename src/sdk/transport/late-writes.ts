@@ -18,7 +18,7 @@ type TimeoutSeries = {
   lastEndpoint: string
   /** When a node first answered a health check during this series. */
   reachedAt?: number
-  isProbing?: boolean
+  nextProbeAt?: number
 }
 
 export class LateWrites {
@@ -66,6 +66,10 @@ export class LateWrites {
     this.#noticeOutage(now)
     this.#lastOutcomeAt = now
     this.#swampedUntil = now
+    // The node may have answered only because an outage ended, which says nothing about the next one.
+    const timeouts = this.#timeouts
+    if (timeouts?.reachedAt !== undefined && now - timeouts.reachedAt < this.#callTimeoutMs / 3)
+      delete timeouts.reachedAt
   }
 
   /** On a slow node the writes run out of time in flight, and so make room before any write is dropped. */
@@ -81,7 +85,7 @@ export class LateWrites {
     this.#noticeOutage(now)
     const startedAt = deadline - this.#callTimeoutMs
     const timeouts = this.#timeoutsAt(now)
-    if (timeouts !== undefined) void this.#probe(timeouts)
+    if (timeouts !== undefined) void this.#probe(timeouts, now)
     const beganAmidTimeouts =
       timeouts?.reachedAt !== undefined && timeouts.reachedAt < startedAt && startedAt < timeouts.lastAt
     if (beganAmidTimeouts || startedAt > this.#lastStartBeforeOutage) this.#lastOverloadAt = now
@@ -94,11 +98,11 @@ export class LateWrites {
     return timeouts !== undefined && now - timeouts.lastAt <= 2 * this.#callTimeoutMs ? timeouts : undefined
   }
 
-  async #probe(timeouts: TimeoutSeries): Promise<void> {
-    if (timeouts.isProbing || timeouts.reachedAt !== undefined) return
-    timeouts.isProbing = true
+  async #probe(timeouts: TimeoutSeries, now: number): Promise<void> {
+    if (now < (timeouts.nextProbeAt ?? now) || timeouts.reachedAt !== undefined) return
+    timeouts.nextProbeAt = Number.POSITIVE_INFINITY
     if (await this.#isReachable(timeouts.lastEndpoint)) timeouts.reachedAt = performance.now()
-    timeouts.isProbing = false
+    timeouts.nextProbeAt = now + this.#reserveMs
   }
 
   /** In an outage no write is decided for so long that even the reserve for an overload would save none. */

@@ -147,14 +147,19 @@ export class Sender {
   }
 
   /** False if nothing responds, or a proxy finds no node. A proxy that hides the health check shows no outage. */
-  async isReachable(address: string): Promise<boolean> {
-    const status = await this.#healthStatus(address, '/livez')
+  async isReachable(address: string, callTimeoutMs: number): Promise<boolean> {
+    const timeoutMs = Math.max(probeTimeoutMs, Math.ceil(callTimeoutMs))
+    const status = await this.#healthStatus(address, '/livez', timeoutMs)
     return status !== undefined && status < 500
   }
 
-  async #healthStatus(address: string, path: HealthPath): Promise<number | undefined> {
+  async #healthStatus(
+    address: string,
+    path: HealthPath,
+    timeoutMs = probeTimeoutMs,
+  ): Promise<number | undefined> {
     try {
-      const signal = anySignal(this.#closeAborter.signal, AbortSignal.timeout(probeTimeoutMs))
+      const signal = anySignal(this.#closeAborter.signal, AbortSignal.timeout(timeoutMs))
       signal.throwIfAborted()
       const request = {
         method: 'GET',

@@ -88,6 +88,21 @@ it('a health check that is answered when an outage ends shows no overload', asyn
   expect(longestWaitMs(lateWrites, until)).toBe(4500)
 })
 
+it('a health check that is answered between two outages shows no overload in the second', async () => {
+  const isReachable = vi.fn(unreachable).mockImplementationOnce(reachable)
+  const lateWrites = new LateWrites(timeoutMs, isReachable)
+  await fail(lateWrites, { until: timeoutMs })
+  lateWrites.recordOutcome(timeoutMs + 100)
+  await fail(lateWrites, { from: timeoutMs + 200, until: 5 * timeoutMs })
+  expect(longestWaitMs(lateWrites, 5 * timeoutMs)).toBe(4500)
+})
+
+it('sends ten health checks in a timeout, if they fail at once', async () => {
+  const isReachable = vi.fn(unreachable)
+  await fail(new LateWrites(timeoutMs, isReachable), { until: 2 * timeoutMs - 100 })
+  expect(isReachable).toHaveBeenCalledTimes(10)
+})
+
 it('refusals that follow a timeout show no overload', async () => {
   const lateWrites = new LateWrites(timeoutMs, reachable)
   await fail(lateWrites, { until: timeoutMs })
@@ -95,13 +110,13 @@ it('refusals that follow a timeout show no overload', async () => {
   expect(longestWaitMs(lateWrites, 3 * timeoutMs)).toBe(4500)
 })
 
-/** Writes one key twice a second through 13 s of silence. Returns how many writes have failed all three tries. */
-async function failuresThroughSilence(healthStatus?: number): Promise<number> {
-  const outage = { type: 'silent', afterMs: 3000, forMs: 13_000 } as const
+/** Writes one key twice a second through 14 s of silence. Returns how many writes have failed all three tries. */
+async function failuresThroughSilence(healthStatus?: number, healthMs = 0): Promise<number> {
+  const outage = { type: 'silent', afterMs: 3000, forMs: 14_000 } as const
   const node = fetchThrough({ roundTripMs: 20, commitMs: 2, uplinkMbits: 1000, maxBodyKiB: 1024, outage })
   const fetch: Fetch = async (url, request) =>
     healthStatus !== undefined && url === `${endpoint}/livez`
-      ? new Response('', { status: healthStatus })
+      ? delay(healthMs, new Response('', { status: healthStatus }), { signal: request.signal ?? undefined })
       : node(url, request)
   await using client = connect({ endpoints: [endpoint], token: 'secret', timeout: timeoutMs, fetch })
   const write = () => client.store('default').set('key', '')
@@ -125,9 +140,13 @@ it.each([
   }),
 )
 
-it.each([200, 404])(
-  'a client sheds queued writes if its writes time out and the health check gets %i',
-  inVirtualTime(async (status: number) => {
-    expect(await failuresThroughSilence(status)).toBeGreaterThan(0)
+it.each([
+  [200, 0],
+  [404, 0],
+  [200, 2100],
+])(
+  'a client sheds queued writes if its writes time out and the health check gets %i after %i ms',
+  inVirtualTime(async (status: number, afterMs: number) => {
+    expect(await failuresThroughSilence(status, afterMs)).toBeGreaterThan(0)
   }),
 )
