@@ -27,6 +27,7 @@ import { probeReadiness } from '../readiness-probe.ts'
 import { becomeUserOfData } from './data-owner.ts'
 import { checkKey, type KeyCheck } from './key-check.ts'
 import { type LaunchRecord, readLaunchRecord } from './launch-record.ts'
+import { withLevelCopies } from './level-copies.ts'
 import { nodePidPath, withPidInLockError } from './pid-file.ts'
 import { describeSalvage } from './recover-losses.ts'
 
@@ -46,7 +47,9 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   const recoveryOptions = recoveryOptionsOf(data, key)
   if ((await plannedIdentity(recoveryOptions))?.isNew) return finishInterrupted(recoveryOptions, force)
   const inspection = await withPidInLockError(data, nodePidPath(data), () =>
-    inspectStoppedNode(recoveryOptions, { salvage }),
+    withLevelCopies(data, (openCopy) =>
+      inspectStoppedNode({ ...recoveryOptions, openLevel: openCopy }, { salvage }),
+    ),
   )
   const launchRecord = await readLaunchRecord(data)
   const readinessByNode = await probeOtherNodes(inspection, launchRecord)

@@ -50,14 +50,32 @@ export type StateVerificationOptions = DataPath & {
  * all rows must be verified anyway.
  */
 export async function verifyStateFiles(
-  { disk, directory, checkFiles, clock }: StateVerificationOptions,
+  options: StateVerificationOptions,
   name: string,
   { wasLeftOpen = false } = {},
 ): Promise<Verification> {
-  if (checkFiles === undefined) {
+  const { disk, directory, clock } = options
+  const fileCheck = await checkStateFiles(options, name)
+  if (fileCheck.type === 'unverified') {
     await forgetVerification(disk, directory, name)
-    return { type: 'unverified', why: 'its files cannot be inspected' }
+    return fileCheck
   }
+  if (wasLeftOpen) {
+    await forgetVerification(disk, directory, name)
+    return { type: 'unverified', why: 'it was not closed at the last stop' }
+  }
+  const lastVerification = parseVerification(await readSmallFile(disk, join(directory, fileName)))
+  return lastVerification?.directory === name
+    ? { type: 'verified', verifiedAgoMs: Math.max(0, clock.wall() - lastVerification.readAt) }
+    : { type: 'unverified', why: 'this node has never verified its rows' }
+}
+
+/** The part of `verifyStateFiles` that only reads. It is enough if LevelDB opens a copy of the files. */
+export async function checkStateFiles(
+  { disk, directory, checkFiles }: StateVerificationOptions,
+  name: string,
+): Promise<Exclude<LevelFileCheckResult, { type: 'corrupt' }>> {
+  if (checkFiles === undefined) return { type: 'unverified', why: 'its files cannot be inspected' }
   const path = join(directory, name)
   // Check the files even if all rows will be verified after opening. That would be too late for a table whose
   // keys are out of order, because LevelDB aborts the process when it compacts such a table.
@@ -73,17 +91,8 @@ export async function verifyStateFiles(
       throw new StateCorruptError(
         `The state in ${path} is corrupt: a batch in ${corruptLog} fails its checksum.`,
       )
-    await forgetVerification(disk, directory, name)
-    return fileCheck
   }
-  if (wasLeftOpen) {
-    await forgetVerification(disk, directory, name)
-    return { type: 'unverified', why: 'it was not closed at the last stop' }
-  }
-  const lastVerification = parseVerification(await readSmallFile(disk, join(directory, fileName)))
-  return lastVerification?.directory === name
-    ? { type: 'verified', verifiedAgoMs: Math.max(0, clock.wall() - lastVerification.readAt) }
-    : { type: 'unverified', why: 'this node has never verified its rows' }
+  return fileCheck
 }
 
 /**

@@ -1,9 +1,10 @@
-// Reads entries from an open write-ahead log. It locates the batches of an index range, reads adjacent
+// Reads entries from a write-ahead log. It locates the batches of an index range, reads adjacent
 // batches together, and verifies their checksums.
 
-import type { Entry } from '../../raft/types.ts'
+import type { Entry, Position } from '../../raft/types.ts'
+import { type Disk, withFile } from '../disk/disk.ts'
 import { encodedSize, isBodyIntact, readBatchHeader, unmaskBody } from './wal-format.ts'
-import { decodeBody } from './wal-recovery.ts'
+import { decodeBody, recover } from './wal-recovery.ts'
 import { corruptLogError, segmentPath } from './wal-segment.ts'
 import type { BatchIndex, BatchLocation } from './wal-state.ts'
 
@@ -60,6 +61,31 @@ export async function readEntries(log: ReadableLog, range: EntryRange): Promise<
     }
   }
   return entries
+}
+
+/** A closed log is read in steps of about this many bytes. */
+const closedLogStepBytes = 4 * 1024 * 1024
+
+/** Yields the entries after `applied` that opening the log would keep. It writes nothing. Throws `LogError`. */
+export async function* readClosedLog(log: {
+  readonly disk: Disk
+  readonly directory: string
+  readonly node: string
+  readonly applied: Position
+}): AsyncGenerator<readonly Entry[], void> {
+  const { disk, directory, applied } = log
+  const { state, salts, unconfirmedTail } = await recover(log)
+  const readSegment: ReadableLog['readSegment'] = (segment, position, into) =>
+    withFile(disk, segmentPath(directory, segment), { access: 'read' }, (file) => file.read(position, into))
+  const readableLog = { directory, batches: state.batches, salts, readSegment }
+  // The tail may replace the last confirmed entries.
+  const to = (unconfirmedTail.entries[0]?.index ?? state.lastEntry.index + 1) - 1
+  for (let from = applied.index + 1; from <= to; ) {
+    const entries = await readEntries(readableLog, { from, to, maxBytes: closedLogStepBytes })
+    from += entries.length
+    yield entries
+  }
+  if (unconfirmedTail.entries.length > 0) yield unconfirmedTail.entries
 }
 
 function groupAdjacentBatches(batches: BatchIndex, { from, to, maxBytes }: EntryRange): AdjacentBatches[] {
