@@ -12,7 +12,7 @@ import { listeningLogger } from '../../support/http-client.ts'
 import { freePorts } from '../../support/ports.ts'
 import { TestStates } from '../../support/state-fixtures.ts'
 
-async function beginStart({ canSharePort = process.platform === 'linux' } = {}) {
+async function beginStart({ canSharePort = process.platform === 'linux', isRoutedByReadiness = true } = {}) {
   await using testStates = new TestStates()
   const address = { host: '127.0.0.1', port: await freePorts(1) }
   const logger = listeningLogger()
@@ -25,7 +25,7 @@ async function beginStart({ canSharePort = process.platform === 'linux' } = {}) 
   const clock = { monotonic: () => now, after }
   const data = await testStates.directory()
   const options = { id: 'n1', address, tls: undefined, data, canSharePort, clock, logger }
-  const reporter = new StartReporter({ ...options, bytesRead: () => bytes })
+  const reporter = new StartReporter({ ...options, isRoutedByReadiness, bytesRead: () => bytes })
   onTestFinished(() => reporter.close())
   await reporter.begin()
   const pass = async (seconds: number, bytesPerSecond = 1e6) => {
@@ -59,6 +59,16 @@ it('a quick start opens no port early, shares none, and logs nothing', async () 
   expect(await isReachable(url)).toBe(false)
   expect(await handOver()).toBe(false)
   expect(lines).toEqual([])
+})
+
+it('outside Kubernetes, the port stays closed for the first minute, while the log reports', async () => {
+  const { url, lines, pass } = await beginStart({ isRoutedByReadiness: false })
+  await pass(59)
+  await eventually('five reports', () => lines.length === 5)
+  expect(await isReachable(url)).toBe(false)
+  await pass(1)
+  await eventually('the sixth report', () => lines.length === 6)
+  expect(await statusOf(`${url}/livez`)).toBe(200)
 })
 
 it('a long start is alive and not ready, says how far it is, and refuses large requests in full', async () => {
