@@ -3,7 +3,6 @@
 
 import { type Command, Option } from 'commander'
 import { collectRepeatedFlag } from './flags.ts'
-import { confirm } from './history/report.ts'
 import { warn } from './ignored-flags.ts'
 
 export function prefixOption(description: string): Option {
@@ -56,14 +55,9 @@ export function commonPrefix(prefixes: readonly string[]): string {
 }
 
 /**
- * Warns if a `--prefix` is empty, as it is when a shell variable is unset. Only a person at a terminal is asked,
- * because a script may mean the whole store. `effect` completes "this …".
+ * Warns if a `--prefix` is empty, as it is when a shell variable is unset. It asks nothing, because a script may mean
+ * the whole store, and may have a terminal. `effect` completes "this …".
  */
-export async function confirmEmptyPrefix(
-  prefixes: readonly string[] | undefined,
-  { effect, mayAsk }: { readonly effect: string; readonly mayAsk: boolean },
-): Promise<void> {
-  if (!prefixes?.includes('')) return
-  warn(`The empty prefix is the whole store: this ${effect}.`)
-  if (mayAsk && process.stdin.isTTY && process.stderr.isTTY) await confirm('Continue?')
+export function warnOfEmptyPrefix(prefixes: readonly string[] | undefined, effect: string): void {
+  if (prefixes?.includes('')) warn(`The empty prefix is the whole store: this ${effect}.`)
 }

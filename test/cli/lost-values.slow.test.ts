@@ -55,15 +55,13 @@ describe('an empty value', () => {
     'restore ~/backup --store default --prefix b --prefix=',
     'token create ann --store default --prefix=',
     'token update ann --store default:read --prefix=',
-  ])('asks on a terminal before it takes the whole store: %s', async (line) => {
+  ])('takes the whole store without a question, because a script may have a terminal: %s', async (line) => {
     setErrorTerminal(true)
     const before = await revision()
     expect(await trivet(line, { typed: 'n\n' })).toMatchObject({
-      status: 1,
-      stderr: expect.stringMatching(/whole store.*\[y\/N\]/s),
+      status: 0,
+      stderr: expect.stringContaining('whole store'),
     })
-    expect(await revision()).toBe(before)
-    expect((await trivet(line, { typed: 'y\n' })).status).toBe(0)
     expect(await revision()).toBeGreaterThan(before)
   })
 
@@ -77,7 +75,7 @@ describe('an empty value', () => {
     ['token create bob --store default --prefix=', {}, true],
     ['token update bob --store default --prefix= --yes', { typed: '' }, true],
     ['token create cay --store default --prefix= --secret-stdin', { typed: 'x'.repeat(40) }, true],
-  ])('only warns if nobody can or need answer: %s, %j', async (line, input, isErrorTerminal) => {
+  ])('warns: %s, %j', async (line, input, isErrorTerminal) => {
     setErrorTerminal(isErrorTerminal)
     expect(await trivet(line, input)).toMatchObject({
       status: 0,
