@@ -38,6 +38,7 @@ type MaintenanceOptions = {
   readonly isStopped: () => boolean
   /** Called with an error of LevelDB or of the value files. */
   readonly onError: (error: unknown) => void
+  readonly onNotice: ((error: Error) => void) | undefined
 }
 
 /** Whether disk space is low, and whether a round also compacts rows that only take space. */
@@ -201,8 +202,8 @@ export class StateMaintenance {
   }
 
   async #reopen(): Promise<void> {
-    const { database, clock, onError } = this.#options
-    const isReopened = await database.tables?.reopen({ onError })
+    const { database, clock, onError, onNotice } = this.#options
+    const isReopened = await database.tables?.reopen({ onError, onNotice })
     if (!isReopened) this.#nextReopenAt = clock.monotonic() + reopenRetryMs
   }
 

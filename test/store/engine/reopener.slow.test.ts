@@ -38,7 +38,8 @@ async function openState() {
   const directory = await states.directory()
   const level = await openLevel(directory, undefined, 0)
   const tables = level.tables ?? assert.fail()
-  const machine = await states.open(level)
+  const notices: Error[] = []
+  const machine = await states.open(level, { onNotice: (notice) => notices.push(notice) })
   const { state } = machine
   await machine.run(...keys.map((key) => set(key, key)))
   await state.flush()
@@ -53,6 +54,7 @@ async function openState() {
     machine,
     state,
     reopen,
+    notices,
     manifestBytes: () => statSync(manifestPathOf(directory)).size,
     openRead: () =>
       state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000, valueBytes: 10 }),
@@ -164,16 +166,26 @@ describe.skipIf(!hasProcfs)('a LevelDB that has been open for long', () => {
     expect(manifestBytes()).toBeLessThan(1000)
   })
 
-  it('tries again each minute while it lacks descriptors', async () => {
-    const { reopen, age, maintainFor, manifestBytes } = await openState()
-    await age()
-    const link = vi.spyOn(realDisk, 'link').mockRejectedValue(new Error('Too many open files'))
-    await maintainFor(890)
-    expect(reopen.mock.calls.length).toBeLessThan(20)
-    link.mockRestore()
-    await eventually('a new MANIFEST', () => maintainFor(60).then(() => manifestBytes() < 1000))
-    expect(states.failures).toEqual([])
-  })
+  it.each([
+    ['EMFILE', 'Too many open files'],
+    ['ENOENT', 'a compaction has removed the table'],
+  ])(
+    'serves on, says why and tries again each minute while its checkpoint fails with %s',
+    async (code, text) => {
+      const cause = Object.assign(new Error(text), { code })
+      const { machine, notices, reopen, age, maintainFor, manifestBytes } = await openState()
+      await age()
+      const link = vi.spyOn(realDisk, 'link').mockRejectedValue(cause)
+      await maintainFor(890)
+      expect(reopen.mock.calls.length).toBeLessThan(20)
+      expect(notices[0]).toMatchObject({ message: expect.stringContaining('postponed'), cause })
+      await machine.run(set('a', 'new'))
+      expect(await machine.text('a')).toBe('new')
+      link.mockRestore()
+      await eventually('a new MANIFEST', () => maintainFor(60).then(() => manifestBytes() < 1000))
+      expect(states.failures).toEqual([])
+    },
+  )
 
   it.each([
     ['lost its last batch', () => Buffer.alloc(0), 'lack the last batch'],
