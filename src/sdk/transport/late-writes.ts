@@ -6,7 +6,7 @@
 //
 // An outage excuses such a loss, because the cluster may be idle afterwards. But a node that this client has swamped
 // decides no write in time either, until the client sends less. So the excuse ends when writes keep timing out in
-// flight at a node that answers a health check.
+// flight at a node that is ready.
 // Times are values of `performance.now()`.
 
 type Write = { readonly deadline: number; readonly hasFailedAttempt: boolean }
@@ -23,7 +23,7 @@ type TimeoutSeries = {
 
 export class LateWrites {
   readonly #callTimeoutMs: number
-  readonly #isReachable: (endpoint: string) => Promise<boolean>
+  readonly #isReady: (endpoint: string) => Promise<boolean>
   /** The time that a write must have left to be sent: usually, and under an overload. */
   readonly #reserveMs: number
   readonly #overloadReserveMs: number
@@ -37,10 +37,10 @@ export class LateWrites {
   /** Until this time, or the next outcome, the node counts as swamped. */
   #swampedUntil = Number.NEGATIVE_INFINITY
 
-  /** `isReachable` sends a health check, and never rejects. */
-  constructor(callTimeoutMs: number, isReachable: (endpoint: string) => Promise<boolean>) {
+  /** `isReady` sends a health check, and never rejects. */
+  constructor(callTimeoutMs: number, isReady: (endpoint: string) => Promise<boolean>) {
     this.#callTimeoutMs = callTimeoutMs
-    this.#isReachable = isReachable
+    this.#isReady = isReady
     this.#reserveMs = callTimeoutMs / 10
     this.#overloadReserveMs = callTimeoutMs * (2 / 3)
   }
@@ -101,7 +101,7 @@ export class LateWrites {
   async #probe(timeouts: TimeoutSeries, now: number): Promise<void> {
     if (now < (timeouts.nextProbeAt ?? now) || timeouts.reachedAt !== undefined) return
     timeouts.nextProbeAt = Number.POSITIVE_INFINITY
-    if (await this.#isReachable(timeouts.lastEndpoint)) timeouts.reachedAt = performance.now()
+    if (await this.#isReady(timeouts.lastEndpoint)) timeouts.reachedAt = performance.now()
     timeouts.nextProbeAt = now + this.#reserveMs
   }
 
