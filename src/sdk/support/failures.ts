@@ -6,7 +6,16 @@ import { isInstance } from './runtime.ts'
 
 /** Whether the cluster was unavailable or busy, so that an idempotent call may succeed later. */
 export function isTransient(error: unknown): boolean {
-  return error instanceof TrivetError && (error.retryable || error.outcome === 'unknown')
+  return error instanceof TrivetError && (error.retryable || error.code === 'outcome-unknown')
+}
+
+/** The error of a call with `atomic: false` that may be half done. A refusal keeps its code, which says what to mend. */
+export function halfDoneError(error: unknown): TrivetError {
+  if (!(error instanceof TrivetError))
+    return new TrivetError('outcome-unknown', 'The call has ended halfway: repeat it', { cause: error })
+  // A copy, because other calls may have got the same error.
+  const copy = new TrivetError(error.code, error.detail, error)
+  return Object.defineProperty(copy, 'outcome', { value: 'unknown' })
 }
 
 /**

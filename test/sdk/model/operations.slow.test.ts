@@ -2,6 +2,8 @@
 // compare-and-swap.
 
 import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { connect, type Store } from '../../../src/sdk/index.ts'
 import { fakeStore, inHours } from '../../support/fake-cluster.ts'
 
 const { server, store } = await fakeStore()
@@ -177,6 +179,37 @@ describe('a range that is too large to be deleted at once', () => {
     expect(deleted).toBe(1200)
     expect(await store.existsMany(['a/0', 'b'])).toEqual([false, true])
   })
+
+  it.each<[string, number | undefined, (store: Store) => Pick<Store, 'deleteRange'>]>([
+    ['in smaller ranges', 2000, (store) => store],
+    ['key by key', 100_000, (store) => store],
+    ['through a typed store', undefined, (store) => store.typed(z.string())],
+  ])(
+    'a delete %s has the outcome none only if it is refused before its first part',
+    async (_, limit, viewOf) => {
+      const entries = Array.from({ length: 1001 }, (_, index) => [`a/${1000 + index}`, ''] as const)
+      await store.setMany(entries, { atomic: false })
+      for (const [refusedFrom, outcome] of [
+        [1001, 'none'],
+        [1, 'unknown'],
+      ] as const) {
+        await using refused = connect({
+          endpoints: [server.url],
+          token: 'secret',
+          async fetch(url, request) {
+            if (request.method === 'GET' || url.endsWith('/sessions')) return fetch(url, request)
+            if (url.endsWith('?prefix=a%2F'))
+              return Response.json({ code: 'range-too-large', limit }, { status: 413 })
+            if ((await store.count()).count > refusedFrom) return fetch(url, request)
+            return Response.json({ code: 'unauthenticated' }, { status: 401 })
+          },
+        })
+        await expect(
+          viewOf(refused.store(store.name)).deleteRange({ prefix: 'a/' }, { atomic: false }),
+        ).rejects.toMatchObject({ code: 'unauthenticated', outcome })
+      }
+    },
+  )
 })
 
 describe('compare and swap', () => {
