@@ -1,7 +1,10 @@
 // Tests a node's log: its format, its rotation, and how its last error is found after a crash.
 
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { mkdir, readdir, readFile, readlink, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 
 import {
@@ -101,6 +104,32 @@ it('flushes the last message of a process that exits at once', async () => {
   logger.fatal('the end')
   file?.flush()
   expect(await readLastError(directory, process.pid)).toBe('the end')
+})
+
+it.skipIf(!existsSync('/dev/full'))('lets the process exit although its log cannot be written', async () => {
+  const program = `
+    import { LogFile } from '${new URL('../../../src/cli/server/log-file.ts', import.meta.url)}'
+    const file = await LogFile.open('/dev/full', { logError() {} })
+    process.once('exit', () => file.flush())
+    file.write('first')
+    await file.reopen()
+    file.write('second')
+    file.write('third')
+    process.exit()`
+  const { stderr } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], {
+    timeout: 30_000,
+    killSignal: 'SIGKILL',
+  })
+  expect(stderr).toContain('The log /dev/full cannot be written: ENOSPC')
+})
+
+it('writes a burst of lines in their order', async () => {
+  const directory = await temporaryDirectory()
+  const { file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
+  const lines = Array.from({ length: 2500 }, (_, n) => `ä${n}\n`)
+  for (const line of lines) file?.write(line)
+  await file?.reopen()
+  expect(await readFile(logPath(directory), 'utf8')).toBe(lines.join(''))
 })
 
 const small = { id: 'n1', level: 'info', output: 'file', maxFileBytes: 2000 } as const
