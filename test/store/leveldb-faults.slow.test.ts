@@ -21,6 +21,7 @@ import {
   bytes,
   dump,
   entry,
+  keepingRowsInLog,
   log,
   memory,
   pausingClock,
@@ -264,7 +265,7 @@ describe("a flipped bit in LevelDB's own log", () => {
     const entries = log(60)
     const expected = await stateAfter(entries)
     const directory = await testStates.directory()
-    const { state } = await testStates.open(await openLevel(directory))
+    const { state } = await testStates.open(keepingRowsInLog(await openLevel(directory)))
     for (const one of entries) {
       await state.apply([one])
       await state.flush()

@@ -181,6 +181,12 @@ export class TestStates {
   }
 }
 
+/** Makes a close leave the last rows in LevelDB's log, as a full disk does, and releases up to 0.7.2 did. */
+export function keepingRowsInLog(level: StateLevel): StateLevel {
+  if (level.logKeeper) level.logKeeper.flushBeforeClose = () => Promise.resolve()
+  return level
+}
+
 /** A state machine with a client that numbers its commands. */
 export class Machine {
   readonly state: StateMachine

@@ -9,6 +9,8 @@
 //
 // Errors are Node's system errors: `code` is ENOSPC, EIO, ENOENT, EEXIST and so on.
 
+import { constants } from 'node:os'
+
 /**
  * An open file. Calls may run concurrently. If two concurrent writes cover the same bytes, either may win.
  */
@@ -126,7 +128,9 @@ export function hasCode(error: unknown, code: string): boolean {
 
 /** Whether an operation failed because the disk is full, or the user's quota is used up. */
 export function isDiskFull(error: unknown): boolean {
-  return hasCode(error, 'ENOSPC') || hasCode(error, 'EDQUOT')
+  if (hasCode(error, 'ENOSPC') || hasCode(error, 'EDQUOT')) return true
+  // Node has only a number for EDQUOT, and calls it an unknown system error.
+  return error instanceof Error && 'errno' in error && error.errno === -constants.errno.EDQUOT
 }
 
 /**

@@ -1,6 +1,7 @@
-// The reserve file: a file of zeros that the node deletes to free space when the disk is full (`safety.md`,
+// The reserve file: a file that the node deletes to free space when the disk is full (`safety.md`,
 // rule 27).
 
+import { createCipheriv } from 'node:crypto'
 import { dirname } from 'node:path'
 import { Mutex } from '../../runtime/mutex.ts'
 import { type Disk, hasCode, ignoreMissing, isDiskFull } from './disk.ts'
@@ -43,7 +44,9 @@ export class DiskSpaceReserve {
   }
 
   async #allocate(): Promise<boolean> {
-    const zeros = Buffer.alloc(Math.min(writeStepBytes, this.#reservedBytes))
+    // Zeros would reserve almost nothing on a file system that compresses.
+    const cipher = createCipheriv('aes-128-ctr', Buffer.alloc(16), Buffer.alloc(16))
+    const noise = cipher.update(Buffer.alloc(Math.min(writeStepBytes, this.#reservedBytes)))
     const file =
       (await this.#disk.open(this.#path, { access: 'write' }).catch(ignoreMissing)) ??
       (await this.#disk.open(this.#path, { access: 'create' }))
@@ -52,9 +55,9 @@ export class DiskSpaceReserve {
       for (
         let writeOffset = await file.size();
         writeOffset < this.#reservedBytes;
-        writeOffset += zeros.length
+        writeOffset += noise.length
       ) {
-        await file.write(writeOffset, zeros.subarray(0, this.#reservedBytes - writeOffset))
+        await file.write(writeOffset, noise.subarray(0, this.#reservedBytes - writeOffset))
         // Sync after each MiB. A single sync of the whole file would occupy the disk for long, and delay the
         // syncs of the Raft log.
         await file.sync()

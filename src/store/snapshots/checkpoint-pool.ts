@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { Mutex } from '../../runtime/mutex.ts'
-import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
+import { hasCode, isDiskFull, isOutOfDescriptors } from '../disk/disk.ts'
 import { causeMessage, classifyLevelError, isCorruption, outOfDescriptorsError } from '../engine/failure.ts'
 import type { Checkpoint, Rows, StateLevel } from '../engine/level.ts'
 import { corruptStateError, StateCorruptError } from '../rows/record.ts'
@@ -135,7 +135,7 @@ function checkpointError(error: unknown): Error {
   if (isOutOfDescriptors(error)) return outOfDescriptorsError()
   const reason = causeMessage(error)
   if (hasCode(error, 'ENOENT')) return corruptStateError(reason, error)
-  if (/No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/i.test(reason)) {
+  if (isDiskFull(error) || /No space left on device|quota exceeded|ENOSPC|EDQUOT/i.test(reason)) {
     return new TrivetError(
       'storage-full',
       'This node has no disk space for a consistent copy of its state: free some space, or use another node',

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 import { spaceThresholds } from '../../node/monitoring/free-space.ts'
 import { messageOf } from '../../protocol/errors.ts'
+import { freeBytesOf } from '../../store/disk/real-disk.ts'
 import { History } from '../linearizability/history.ts'
 import { checkInThread } from './checks/check-thread.ts'
 import { overloadNotes } from './checks/conclusion.ts'
@@ -173,10 +174,10 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
 
 /** One note if the nodes' disk is so full that they refuse writes, and otherwise none. */
 function lowSpaceNotes(): readonly string[] {
-  const { bavail, bsize } = statfsSync(tmpdir())
-  if (bavail * bsize >= spaceThresholds.low) return []
+  const freeBytes = freeBytesOf(statfsSync(tmpdir()))
+  if (freeBytes >= spaceThresholds.low) return []
   return [
-    `${tmpdir()} has ${formatMiB(bavail * bsize)} free, but nodes refuse writes below ${formatMiB(spaceThresholds.low)}: set TMPDIR to a directory with more disk space.`,
+    `${tmpdir()} has ${formatMiB(freeBytes)} free, but nodes refuse writes below ${formatMiB(spaceThresholds.low)}: set TMPDIR to a directory with more disk space.`,
   ]
 }
 

@@ -12,7 +12,16 @@ import { failureOf } from '../../../src/store/engine/failure.ts'
 import { checkLevelFiles } from '../../../src/store/leveldb/level-files.ts'
 import { StateCorruptError } from '../../../src/store/rows/record.ts'
 import { xorshift } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bootstrapRecord, del, dump, entry, set, TestStates } from '../../support/state-fixtures.ts'
+import {
+  batch,
+  bootstrapRecord,
+  del,
+  dump,
+  entry,
+  keepingRowsInLog,
+  set,
+  TestStates,
+} from '../../support/state-fixtures.ts'
 
 /** Entries that overwrite and delete the same keys repeatedly, with values that hardly compress. */
 const entries: readonly Entry[] = Array.from({ length: 400 }, (_, n) => {
@@ -40,7 +49,7 @@ describe.each([
     max: { kind: '.values', finding: 'refused at open' },
   },
 ] as const)('corruption of a state that is stored $place', ({ limits, trials, max }) => {
-  const openLevel = (directory: string) => openWith(directory, limits)
+  const openLevel = (directory: string) => openWith(directory, limits).then(keepingRowsInLog)
 
   /** The directory of an intact, closed LevelDB. Some of its data is in tables, and some only in its log. */
   let intactDirectory: string

@@ -11,7 +11,7 @@ import { findCorruptLog } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/row-keys.ts'
 import { copyState, type SalvageLoss, surveyState } from '../../../src/store/snapshots/salvage.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
-import { bootstrapRecord, set, TestStates } from '../../support/state-fixtures.ts'
+import { bootstrapRecord, keepingRowsInLog, set, TestStates } from '../../support/state-fixtures.ts'
 
 const limits = { largeBytes: 600, fullBytes: 20_000 }
 const testStates = new TestStates()
@@ -34,7 +34,8 @@ async function mergeTables(directory: string): Promise<void> {
 beforeAll(async () => {
   const random = seeded(1)
   original = await testStates.directory()
-  const open = async () => testStates.open(await openLevel(original, limits), { flushEveryMs: 3_600_000 })
+  const open = async () =>
+    testStates.open(keepingRowsInLog(await openLevel(original, limits)), { flushEveryMs: 3_600_000 })
   let machine = await open()
   for (let round = 0; round < 3; round++) {
     if (round === 2) await mergeTables(original)

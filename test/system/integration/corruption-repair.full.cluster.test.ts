@@ -9,19 +9,21 @@ import { expect, it } from 'vitest'
 import { describeSalvage } from '../../../src/cli/server/recover-losses.ts'
 import { readQuarantineRecord } from '../../../src/node/storage/quarantine-record.ts'
 import { inspectStoppedNode, recover } from '../../../src/node/storage/recovery.ts'
+import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { readSmallFile, writeSmallFile } from '../../../src/store/disk/small-file.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { InProcessCluster } from '../../support/in-process-cluster.ts'
+import { keepingRowsInLog } from '../../support/state-fixtures.ts'
 
 /** Text that LevelDB cannot compress, so that the test can find it in a file. */
 function textOf(name: string, size: number): string {
   return createHash('shake256', { outputLength: size }).update(name).digest('base64').slice(0, size)
 }
 
-async function filled(nodes: number): Promise<InProcessCluster> {
-  const cluster = await InProcessCluster.start({ nodes })
+async function filled(nodes: number, open = openLevel): Promise<InProcessCluster> {
+  const cluster = await InProcessCluster.start({ nodes, open })
   for (const age of ['old', 'new']) {
     await cluster.write('n1', 'large', textOf(`${age} large`, 8000))
     await cluster.write('n1', 'small', textOf(`${age} small`, 1500))
@@ -79,7 +81,7 @@ it.concurrent.each([
 ])(
   'a node needs no repair if a bit flips in a value that has already been overwritten: %s file (rule 9)',
   async (ending, value) => {
-    await using cluster = await filled(1)
+    await using cluster = await filled(1, (path) => openLevel(path).then(keepingRowsInLog))
     // Restarts the node, because opening LevelDB moves the rows of its log into a table file.
     if (ending === '.ldb') await restart(cluster)
     await restart(cluster, (data) => flip(data, value, ending))

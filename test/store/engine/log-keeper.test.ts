@@ -1,0 +1,200 @@
+// Tests that a state survives programs that delete, empty or skip the files named `*.log` (rule 9).
+
+import assert from 'node:assert/strict'
+import fs, { cpSync, globSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
+import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
+import { set, TestStates } from '../../support/state-fixtures.ts'
+
+const limits = { largeBytes: 100, fullBytes: 10_000 }
+const large = 'x'.repeat(500)
+let states: TestStates
+
+beforeEach(() => {
+  states = new TestStates()
+})
+
+afterEach(async () => {
+  vi.restoreAllMocks()
+  await states[Symbol.asyncDispose]()
+})
+
+async function openState() {
+  const directory = await states.directory()
+  const level = await openLevel(directory, limits)
+  const notices: string[] = []
+  const machine = await states.open(level, { onNotice: ({ message }) => notices.push(message) })
+  const write = async (key: string) => {
+    await machine.run(set(key, large))
+    await machine.state.flush()
+  }
+  await write('a')
+  return {
+    directory,
+    level,
+    notices,
+    write,
+    state: machine.state,
+    check: () => machine.state.copies.recreateDeletedFiles(),
+    clean(harm: (path: string) => void = rmSync) {
+      for (const path of globSync(join(directory, '*.log'))) harm(path)
+    },
+    /** Opens a copy of the files, which is what a kill would leave. */
+    async expectAllOnDisk() {
+      const copy = await states.directory()
+      cpSync(directory, copy, { recursive: true })
+      const found = await states.open(await openLevel(copy))
+      expect(found.state.digest).toEqual(machine.state.digest)
+      expect(await found.text('a')).toBe(large)
+    },
+  }
+}
+
+const empty = (path: string) => writeFileSync(path, '')
+
+const reportFullDisk = () =>
+  vi.spyOn(fs.promises, 'statfs').mockResolvedValue({ ...fs.statfsSync('.'), bavail: 0 })
+
+/** LevelDB resolves a flush that has failed like any other. */
+const failFlushes = () =>
+  vi
+    .spyOn(LevelOnDisk.prototype as unknown as { compactRange(): Promise<void> }, 'compactRange')
+    .mockResolvedValue()
+
+describe.each([
+  ['deleted', (path: string) => rmSync(path)],
+  ['emptied', empty],
+  ['overwritten by `echo`', (path: string) => writeFileSync(path, '\n')],
+  [
+    'rotated',
+    (path: string) => {
+      renameSync(path, `${path}.1`)
+      empty(path)
+    },
+  ],
+])("LevelDB's log is %s", (_, harm) => {
+  it('a running state saves its rows and says so once, whether it is idle or writes on', async () => {
+    const { clean, check, write, notices, expectAllOnDisk } = await openState()
+    for (const writesOn of [false, true]) {
+      await write('b')
+      clean(harm)
+      if (writesOn) await write('c')
+      await Promise.all([check(), check()])
+      expect(notices.splice(0)).toEqual([expect.stringMatching(/\d\.log was deleted or emptied.*has saved/)])
+      await expectAllOnDisk()
+    }
+  })
+
+  it('the very next checkpoint has all rows, and so has the closed state', async () => {
+    const { clean, state, write, expectAllOnDisk } = await openState()
+    clean(harm)
+    expect((await state.verifyRows()).index).toBe(state.lastApplied)
+    await write('b')
+    await state.close()
+    clean(harm)
+    await expectAllOnDisk()
+  })
+})
+
+it('reports no loss while batches, flushes and reopenings overlap', async () => {
+  const { level, check, write, notices } = await openState()
+  const tables = level.tables ?? assert.fail()
+  for (let round = 0; round < 12; round++) {
+    let isDone = false
+    const flush = round % 4 === 0 ? tables.reopen({ onError: vi.fn() }) : tables.flushMemtable()
+    const work = Promise.all([write('b'), flush]).finally(() => {
+      isDone = true
+    })
+    while (!isDone) await check()
+    await work
+    await check()
+  }
+  expect(notices).toEqual([])
+})
+
+it('releases the reserve on a full disk, and waits for space instead of risking the flush', async () => {
+  const { state, clean, check, notices, expectAllOnDisk } = await openState()
+  const statfs = reportFullDisk()
+  clean(empty)
+  await expect(check()).rejects.toThrow('Free some space')
+  await expect(state.copies.backup().next()).rejects.toMatchObject({ code: 'storage-full' })
+  state.useReserve({
+    release: async () => {
+      statfs.mockRestore()
+      return true
+    },
+  })
+  await check()
+  expect(notices.at(-1)).toContain('has saved')
+  await expectAllOnDisk()
+})
+
+it('saves the rows of a lost log when a failed state is closed, even if no space is reported', async () => {
+  const { state, clean, write, expectAllOnDisk, level } = await openState()
+  await write('b')
+  vi.spyOn(level, 'sweepFiles').mockRejectedValue(new Error('No space left on device'))
+  state.maintain({ isLow: true, freeBytes: 0 })
+  reportFullDisk()
+  clean()
+  await state.close()
+  expect(states.failures).toMatchObject([{ type: 'disk' }])
+  await expectAllOnDisk()
+})
+
+it('never claims a flush that has failed, and still closes', async () => {
+  const { state, clean, check, notices } = await openState()
+  failFlushes()
+  clean(empty)
+  await expect(check()).rejects.toThrow('only in memory')
+  await expect(check()).rejects.toThrow('only in memory')
+  await state.close()
+  expect(notices.at(-1)).toContain('still hold data')
+})
+
+it('flushes nothing into a copy that has replaced its directory', async () => {
+  const { directory, state } = await openState()
+  const moved = join(await states.directory(), 'moved')
+  renameSync(directory, moved)
+  cpSync(moved, directory, { recursive: true })
+  const names = readdirSync(directory)
+  await state.close()
+  expect(readdirSync(directory)).toEqual(names)
+})
+
+it('reads no old row from a table if each new log is deleted before it was seen', async () => {
+  const level = new LevelOnDisk(await states.directory(), {
+    writeBufferSize: 2 ** 20,
+    minBytesForPointReads: 0,
+  })
+  await level.open()
+  const write = async (value: string, ...keys: string[]) => {
+    await level.write(
+      keys.map((key) => ({ key: Buffer.from(key), value: Buffer.from(value) })),
+      realClock,
+    )
+    // This waits behind the refresh that the batch has started.
+    await (await level.createCheckpoint()).close()
+  }
+  for (const keys of [
+    ['a', 'm', 'z'],
+    ['a', 'z'],
+  ]) {
+    await write('old', ...keys)
+    await level.tables.flushMemtable()
+  }
+  await write('old', 'a')
+  // The listing lacks the logs, and the MANIFEST is as it was before the flush ended.
+  const manifest = await new ManifestFollower(level.location).read()
+  await level.tables.flushMemtable()
+  vi.spyOn(realDisk, 'list').mockResolvedValueOnce([manifest.name])
+  vi.spyOn(ManifestFollower.prototype, 'read').mockResolvedValueOnce(manifest)
+  await write('new', 'm')
+  await write('new', 'a')
+  expect(Buffer.from(level.getSync(Buffer.from('m')) ?? []).toString()).toBe('new')
+  await level.close()
+})
