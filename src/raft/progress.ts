@@ -136,12 +136,14 @@ export class Progress {
     this.nextIndex = Math.max(Math.min(prevIndex, lastCommonIndex + 1), this.matchIndex + 1)
   }
 
-  /** Starts probing again after `matchIndex`, because the messages in flight may be lost. */
+  /** Starts probing again, because the messages in flight may be lost. */
   startProbing(): void {
+    // A running probe keeps its position. Until a follower answers this leader, its `matchIndex` is 0, and a
+    // probe from there would send it the whole log.
+    if (this.state !== 'probe') this.nextIndex = this.matchIndex + 1
     this.state = 'probe'
     this.isProbeInFlight = false
     this.fetchingFromIndex = undefined
-    this.nextIndex = this.matchIndex + 1
     this.#inFlightAppends = []
     this.#inFlightBytes = 0
   }
