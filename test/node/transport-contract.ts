@@ -269,6 +269,14 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       expect(b.transport.isConnected(a.id)).toBe(false)
     })
 
+    test('reports the bytes of a response to the requester', async () => {
+      const { a, b } = await pair()
+      let reportCount = 0
+      const options = { signal: AbortSignal.timeout(30_000), onBytesReceived: () => reportCount++ }
+      await a.transport.request(b.id, { type: 'whoAreYou' }, options)
+      expect(reportCount).toBeGreaterThan(0)
+    })
+
     test('distinguishes a peer that does not respond to a request from a peer that cannot be reached', async () => {
       const { a, b } = await pair()
       const c = await make('c')

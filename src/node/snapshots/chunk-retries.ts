@@ -40,7 +40,7 @@ type ChunkRetriesOptions = {
 
 export class ChunkRetries {
   readonly #options: ChunkRetriesOptions
-  /** Chunks are retried one at a time, because on a slow link they would time out together again. */
+  /** Chunks are retried one at a time, so that one failed retry ends those of all other chunks. */
   readonly #mutex = new Mutex({ poisonOnFailure: true })
   readonly #startedAt: number
   #lastChunkAt: number | undefined

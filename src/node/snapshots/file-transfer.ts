@@ -34,7 +34,7 @@ const concurrency = { min: 1, initial: 4, max: 14 } as const
 /**
  * The thresholds at which the transfer raises or lowers its number of concurrent requests. They apply to a
  * chunk's delay, which is its duration minus that of the fastest chunk, in milliseconds. A growing delay
- * means that requests are queueing on a slow link, and would time out.
+ * means that requests are queueing on a slow link.
  */
 const delayThresholdsMs = { growBelow: 500, shrinkAbove: 1_000 } as const
 

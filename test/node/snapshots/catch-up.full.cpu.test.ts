@@ -95,3 +95,18 @@ it(
     expect(scene.transfers()).toBe(1)
   }),
 )
+
+it(
+  'needs one snapshot over a link that takes 20 s for each chunk',
+  inVirtualTime(async () => {
+    const { leader, member, sender, ...scene } = await start({ isStopped: true })
+    await using cluster = scene.cluster
+    for (const id of [leader, sender])
+      cluster.network.throttle(cluster.machine(id).peer, cluster.machine(member).peer, 50_000)
+    await cluster.start(member)
+    await sleep(40_000)
+    expect(cluster.node(member).notReadyReasons()).not.toEqual([])
+    await sleep(120_000)
+    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([1, []])
+  }),
+)
