@@ -153,6 +153,14 @@ describe('the key-value client for Mattermost apps', () => {
     })
   })
 
+  it('advises only NODE_EXTRA_CA_CERTS for an unknown CA, because the driver has no setting for a CA', async () => {
+    const cause = Object.assign(new Error('unable to verify'), { code: 'UNABLE_TO_VERIFY_LEAF_SIGNATURE' })
+    const { client } = clientResponding(() => Promise.reject(new TypeError('fetch failed', { cause })))
+    const { message } = await errorOf(client.kvSet('', 'key', 1))
+    expect(message).toContain('NODE_EXTRA_CA_CERTS')
+    expect(message).not.toContain('TRIVET_CA')
+  })
+
   it('fails a call at its timeout, or when it is aborted', async () => {
     const fetch = (_url: string, init: RequestInit) =>
       new Promise<Response>((_resolve, reject) => {
