@@ -4,7 +4,7 @@ import { copyFile, rename } from 'node:fs/promises'
 import { type Command, Option } from 'commander'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
 import { toMilliseconds } from '../../sdk/support/duration.ts'
-import { booleanVariable, helpExample } from '../flags.ts'
+import { booleanVariable, exitOnClosedPipe, failOnClosedPipe, helpExample } from '../flags.ts'
 import { scratchDirectory } from './local.ts'
 import { type Architecture, architectures } from './node-binary.ts'
 import type { Wishes } from './situation.ts'
@@ -43,6 +43,8 @@ export function addDeployCommands(program: Command): void {
     .option('--install-only', 'as install.sh does: add no member, and remove no key or secret')
     .addHelpText('after', helpExample('deploy --backup n1'))
     .action(async (selection: readonly string[], flags: DeployFlags) => {
+      if (flags.dryRun) exitOnClosedPipe()
+      else failOnClosedPipe()
       const { deploy } = await import('./deploy.ts')
       const hold = flags.installOnly
         ? booleanVariable('TRIVET_HOLD_UPGRADE')
