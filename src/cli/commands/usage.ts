@@ -9,7 +9,7 @@ import type { RemoteClient } from '../../sdk/client.ts'
 import { formatTable, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { collectRepeatedFlag, helpExample, wholeNumberParser } from '../flags.ts'
-import { warnOfIgnoredFlags } from '../ignored-flags.ts'
+import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
@@ -67,6 +67,9 @@ async function printUsage(client: RemoteClient, options: UsageOptions, command: 
     sizes.push({ store, prefix, ...(await client.store(store).count({ prefix, delimiter, limit })) })
   const tables = [...(showsSize ? [sizeTable(sizes)] : []), ...(load === undefined ? [] : [loadTable(load)])]
   print(options, { sizes: showsSize ? sizes : undefined, load }, tables.join('\n\n'))
+  const measuresAll = showsSize && type === 'admin' && (options.store ?? options.prefix) === undefined
+  if (measuresAll && options.json !== true && (await client.apps()).length > 0)
+    warn('The sizes leave out Mattermost apps: "trivet app list" shows theirs.')
 }
 
 /**

@@ -3,6 +3,7 @@
 import type { ClusterDescription, MemberDescription } from '../../sdk/index.ts'
 import { Commands, curl } from '../commands.tsx'
 import { formatBytes, formatCount, formatMilliseconds, formatNumber } from '../format.ts'
+import { useQuery } from '../query.ts'
 import { type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
@@ -64,15 +65,27 @@ function Totals({
   readonly roots: readonly KeyTreeRoot[] | undefined
 }) {
   const rootsWithSizes = roots?.filter(({ storeKeyCount: keys }) => keys !== undefined)
+  const { client, me } = useSession()
+  // Only an admin may list the Mattermost apps, whose keys are in no store.
+  const { value: apps = [] } = useQuery(
+    async (signal) => (me.principal.type === 'admin' ? client.apps({ signal }) : []),
+    [client, me],
+    { trigger: 'writes', pauseMs: 5000 },
+  )
+  const sizes = rootsWithSizes && [
+    ...rootsWithSizes.map(({ storeKeyCount: keys, storeBytes: bytes }) => ({ keys, bytes })),
+    ...apps,
+  ]
+  const appsNote = apps.length === 0 ? '' : ` and ${formatCount(apps.length, 'app')}`
   const sizeTiles = [
     {
       title: 'Keys',
-      value: rootsWithSizes && formatNumber(sum(rootsWithSizes.map(({ storeKeyCount: keys }) => keys))),
-      note: rootsWithSizes && `in ${formatCount(rootsWithSizes.length, 'store')}`,
+      value: sizes && formatNumber(sum(sizes.map(({ keys }) => keys))),
+      note: rootsWithSizes && `in ${formatCount(rootsWithSizes.length, 'store')}${appsNote}`,
     },
     {
       title: 'Size',
-      value: rootsWithSizes && formatBytes(sum(rootsWithSizes.map(({ storeBytes: bytes }) => bytes))),
+      value: sizes && formatBytes(sum(sizes.map(({ bytes }) => bytes))),
       note: 'of keys and values',
     },
   ]
@@ -86,7 +99,7 @@ function Totals({
   // Omits the size totals if the token has no grant for a whole store, because the node then reports no
   // sizes.
   const tiles = [
-    ...(rootsWithSizes?.length === 0 ? [] : sizeTiles),
+    ...(sizes?.length === 0 ? [] : sizeTiles),
     rateTileOf('reads', 'Reads'),
     rateTileOf('writes', 'Writes'),
   ]

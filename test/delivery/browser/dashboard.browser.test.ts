@@ -1,6 +1,7 @@
 // The dashboard in a real browser against real nodes. Each step continues where the previous one has ended.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { connect } from '../../../src/sdk/index.ts'
 import { ask } from '../../support/http-client.ts'
 import { accessSteps } from './dashboard/access.ts'
 import { clusterSteps } from './dashboard/cluster.ts'
@@ -23,6 +24,18 @@ describe('the dashboard', () => {
     expect(await page.getByRole('banner').textContent()).toMatch(/Trivet.*Healthy/)
     expect(await page.locator('canvas').count()).toBe(0)
     expect(asked.filter(({ url }) => url.endsWith('ace.js'))).toEqual([])
+  })
+
+  it('the totals count the keys of Mattermost apps', async () => {
+    await using admin = connect({ endpoints: [origin], token })
+    const { secret } = await admin.mintToken({ name: 'polls-bot', app: 'polls', bot: 'bot1' })
+    await using bot = connect({ endpoints: [origin], token: secret })
+    await bot.store('self').set('lunch', '1')
+    const [{ keys = 0 } = {}] = await admin.stores()
+    const tab = await open(token)
+    await tab.getByText(`${keys + 1} in 1 store and 1 app`).waitFor()
+    await tab.close()
+    await admin.removeApp('polls')
   })
 
   it('a navigation link works even if it is clicked before the page is first painted', async () => {
