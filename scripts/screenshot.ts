@@ -70,6 +70,8 @@ stack.defer(async () => {
   stop.abort()
   await load
 })
+// The nodes report the load of the last two seconds. The bulk load above would dwarf the rest of the charts.
+await delay(2 * pauseMs)
 await page.goto(`${cluster.url('n1')}/ui#token=${token}`)
 for (const [name, key, value] of changes) {
   await using client = connect({ endpoints, token: secrets.get(name), timeout: '30s' })
