@@ -48,8 +48,8 @@ async function readme(): Promise<void> {
   )
   await run('ls cluster', /^admin.token\ncluster.yml\ndeploy.yml\n$/)
   await withoutRestart(() => run('trivet deploy', /nothing to do/))
-  await run(manual('docs/deploying.md', '7. Back up'))
   await run('machine on 1 ls /var/lib/trivet-backups', /\.backup/)
+  await run(manual('docs/deploying.md', '7. Back up'))
   await run('machine cut 1 2 3 && machine boot 1 2 3')
   await untilReady(1, 2, 3)
   const warnings = await run('machine on 1 journalctl -t trivet -p warning', /trivet\[\d+\]: \S+ warn /)
@@ -78,7 +78,7 @@ async function changes(): Promise<void> {
       await follow('deploying', 'Add a machine', /4 of 4/)
     })
     await fails(`machine scrap 2 && machine cloud 2 && ${deploy}`, /mount its disk, or .* replace/)
-    await follow('recovery', 'Replace a machine', /4 of 4/)
+    await follow('recovery', 'Replace a machine', /No machine takes the daily backup.*4 of 4/s)
     await run(`${deploy} --backup n2`, /daily backup on n2/)
     await fails(`trivet member remove n4 && ${deploy}`, /n4 is not a member/)
     await run(`machine scrap 4 && machine cloud 4 && trivet init n4=10.0.0.4 --join --read-only && ${deploy}`)
@@ -117,6 +117,9 @@ async function upgradeDeployed(version: string): Promise<void> {
     echo 'threads: 2' >> cluster/cluster.yml
     ${oldDeploy} --backup n1`)
   const backUp = 'machine on 1 systemctl start trivet-backup'
+  const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
+    diff -q - ~/trivet/deploy/trivet-backup.service`
+  await fails(compareUnit, /differ/)
   await besideWriter(async () => {
     await follow(
       'upgrading',
@@ -124,8 +127,7 @@ async function upgradeDeployed(version: string): Promise<void> {
       /update the daily backup on n1.*Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
-    await run(`machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
-      diff - ~/trivet/deploy/trivet-backup.service`)
+    await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
     await run(deploy, /restart n\d.*3 of 3/s)
     await follow('upgrading', 'Finish an upgrade')
@@ -175,6 +177,7 @@ export const lifeCases = {
   'from-0.6.0': () => upgradeFrom('0.6.0'),
   'from-0.7.0': () => upgradeDeployed('0.7.0'),
   'from-0.7.1': () => upgradeDeployed('0.7.1'),
+  'from-0.7.2': () => upgradeDeployed('0.7.2'),
   'by-hand': byHand,
   arm64,
 }

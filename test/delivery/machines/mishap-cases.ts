@@ -1,6 +1,7 @@
 // An operator's mistakes, unfit machines, and runs that are interrupted.
 
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
 import {
   attempt,
   besideWriter,
@@ -175,12 +176,36 @@ async function interruptedUpgrade(): Promise<void> {
   await run('trivet status', /is open.*n1, n2, n3 run with --hold-upgrade/s)
 }
 
+/** Stands in for gigabytes of data: in a node's first three minutes, each read of a file takes 15 s. */
+const slowDisk = `const fs = require('node:fs'), { read } = fs
+fs.read = (...args) => (process.uptime() < 180 ? setTimeout(read, 15_000, ...args) : read(...args))
+require('node:module').syncBuiltinESMExports()`
+
+/** The start outlasts the command's default timeout, and the node's port is closed for a part of it. */
+async function slowStart(): Promise<void> {
+  await prepareCloud()
+  await run(deploy)
+  logIn()
+  writeFileSync('/machines/2/opt/slow-disk.cjs', slowDisk)
+  await run(`for key in $(seq 20); do
+      head -c 1048576 /dev/urandom | curl -fsS -o /dev/null --cacert ca.crt -H "Authorization: Bearer $TRIVET_TOKEN" \\
+        -X PUT --data-binary @- https://10.0.0.1:7001/v1/stores/default/keys/$key
+    done
+    machine on 2 'echo NODE_OPTIONS=--require=/opt/slow-disk.cjs >> /var/lib/trivet/trivet.env'
+    echo 'limits: { keyBytes: 100 }' >> cluster/cluster.yml`)
+  await besideWriter(() => run(deploy, /n2 is not ready yet \(opening.*3 of 3/s))
+  // A starting node logs this line every 10 s.
+  const reports = await run(`machine on 2 journalctl -u trivet -o cat | grep 'n2 is checking its'`)
+  assert(reports.trim().split('\n').length >= 16, 'the start was too quick')
+}
+
 export const mishapCases = {
   command: () => harm(deploy),
   script,
   obstacles,
   'changed-files': changedFiles,
   'moved-ports': movedPorts,
+  'slow-start': slowStart,
   'interrupted-install': interruptedInstall,
   'interrupted-upgrade': interruptedUpgrade,
 }

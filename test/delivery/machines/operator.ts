@@ -57,18 +57,26 @@ export async function fails(script: string, expected: RegExp): Promise<void> {
   assert.match(output, expected)
 }
 
-/** The commands directly under a heading of the manual. */
-export function manual(page: string, heading: string): string {
+/** The blocks of commands directly under a heading of the manual. */
+export function manualSteps(page: string, heading: string): string[] {
   const blocks = blocksOf(page).filter((block) => block.heading === heading && isRunnable(block))
   assert.notDeepEqual(blocks, [], heading)
-  return blocks.map(({ text }) => text).join('')
+  return blocks.map(({ text }) => text)
+}
+
+export function manual(page: string, heading: string): string {
+  return manualSteps(page, heading).join('')
+}
+
+export function withBuiltArchive(script: string): string {
+  return script.replace(/trivet deploy(?! --package)/g, deploy)
 }
 
 export const healthy = /Healthy members: (\d) of \1/
 
 /** Runs commands of the manual, with the archive that is already built. */
 export function follow(page: string, heading: string, expected = healthy): Promise<string> {
-  return run(manual(`docs/${page}.md`, heading).replace(/trivet deploy(?! --package)/g, deploy), expected)
+  return run(withBuiltArchive(manual(`docs/${page}.md`, heading)), expected)
 }
 
 /** Makes the files for three machines without Node or root login, with client threads as most users have them. */
@@ -113,9 +121,16 @@ export function logIn({ machines = endpoints.length } = {}): string {
   return token
 }
 
-/** Writes new keys during the action, some of 1 MiB. No call may fail, and no write may be lost. */
-export async function besideWriter(action: () => Promise<unknown>): Promise<void> {
-  await using client = connect({ endpoints, token: logIn(), ca: readFileSync('ca.crt', 'utf8') })
+function connectAsAdmin() {
+  return connect({ endpoints, token: logIn(), ca: readFileSync('ca.crt', 'utf8') })
+}
+
+/**
+ * Writes new keys during the action, some of 1 MiB. No call may fail, and no write may be lost. Returns a
+ * function that checks those keys again.
+ */
+export async function besideWriter(action: () => Promise<unknown>): Promise<() => Promise<void>> {
+  await using client = connectAsAdmin()
   const store = client.store('default')
   const prefix = `${Date.now()}/`
   const textOf = (index: number) => String(index).padEnd(index % 100 === 0 ? 2 ** 20 : 10)
@@ -138,9 +153,17 @@ export async function besideWriter(action: () => Promise<unknown>): Promise<void
     await attempt('date; for n in 1 2 3; do machine on $n journalctl -u trivet -n 40 || true; done')
     throw error
   })
-  for (let index = 0; index < writes; index++)
-    assert((await store.getText(`${prefix}${index}`)) === textOf(index), `write ${index} is lost`)
-  process.stdout.write(
-    `writer: ${writes} writes, none failed or lost, the slowest in ${Math.round(slowestMs)} ms\n`,
-  )
+  const checkWrites = async () => {
+    await using reader = connectAsAdmin()
+    for (let index = 0; index < writes; index++)
+      assert(
+        (await reader.store('default').getText(`${prefix}${index}`)) === textOf(index),
+        `write ${index} is lost`,
+      )
+    process.stdout.write(
+      `writer: ${writes} writes, none failed or lost, the slowest in ${Math.round(slowestMs)} ms\n`,
+    )
+  }
+  await checkWrites()
+  return checkWrites
 }
