@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import { expect } from 'vitest'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
-import type { PeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { loadPeerKey, type PeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
 import type { RecoveryOptions } from '../../src/node/storage/recovery.ts'
 import { realClock } from '../../src/runtime/clock.ts'
@@ -18,7 +18,6 @@ import { checkLevelFiles } from '../../src/store/leveldb/level-files.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { changeThrough, readThrough } from './node-calls.ts'
 import { clusterSettings } from './node-settings.ts'
-import { generatePeerKey } from './peer-keys.ts'
 import { freePorts } from './ports.ts'
 
 const MiB = 1024 * 1024
@@ -56,7 +55,7 @@ export class InProcessCluster implements AsyncDisposable {
         const data = join(directory, `n${at + 1}`)
         await mkdir(data)
         const p2p = `/ip4/127.0.0.1/tcp/${port + at}`
-        return { id: `n${at + 1}`, key: await generatePeerKey(), p2p, data }
+        return { id: `n${at + 1}`, key: await loadPeerKey(data), p2p, data }
       }),
     )
     const cluster = new InProcessCluster(directory, setups, open)

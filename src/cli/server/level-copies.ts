@@ -13,6 +13,9 @@ import { loadManifest } from '../../store/leveldb/level-files.ts'
 import { tableFile } from '../../store/leveldb/level-records.ts'
 import { StateCorruptError } from '../../store/rows/record.ts'
 
+/** The names of the temporary directories begin with this. */
+export const copyPrefix = 'trivet-copy-'
+
 const endingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 /**
@@ -23,7 +26,7 @@ export async function withLevelCopies<T>(
   parent: string,
   use: (openCopy: (directory: string) => Promise<StateLevel>) => Promise<T>,
 ): Promise<T> {
-  const home = await mkdtemp(join(parent, 'trivet-copy-'))
+  const home = await mkdtemp(join(parent, copyPrefix))
   const remove = () => {
     for (const signal of endingSignals) process.off(signal, removeAndEnd)
     rmSync(home, { recursive: true, force: true, maxRetries: 3 })

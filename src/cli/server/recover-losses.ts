@@ -24,6 +24,7 @@ export function describeSalvage({
       ? []
       : [
           'Rows that cannot be named may be missing, old, or back after their deletion. Check the stores and tokens after the recovery.',
+          'If no admin token works then, get the keys out with trivet backup --data, and restore them into a new cluster.',
         ]),
     'The rest of the log is applied as if the unreadable keys did not exist.',
   ]

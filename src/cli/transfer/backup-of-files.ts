@@ -5,11 +5,13 @@ import { existsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type StoppedState, withStoppedState } from '../../node/storage/stopped-state.ts'
+import { messageOf } from '../../protocol/errors.ts'
+import { shellWord } from '../../protocol/shell-word.ts'
 import { realClock } from '../../runtime/clock.ts'
 import { diskBytesRead, realDisk } from '../../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../store/leveldb/level-files.ts'
 import { bytesText, type ProgressBar } from '../progress-bar.ts'
-import { canLock, withLevelCopies } from '../server/level-copies.ts'
+import { canLock, copyPrefix, withLevelCopies } from '../server/level-copies.ts'
 import { nodePidPath, withPidInLockError } from '../server/pid-file.ts'
 
 const progressIntervalMs = 500
@@ -20,7 +22,7 @@ export async function backupOfFiles<Totals>(
   progress: ProgressBar,
   save: (chunks: AsyncIterable<Uint8Array>) => Promise<Totals>,
 ): Promise<Totals & { readonly term: number; readonly entry: number }> {
-  if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
+  if (!existsSync(data)) throw new Error(`There is no directory ${shellWord(data)}.`)
   const timer = setInterval(
     () => progress.show(`checking the files, ${bytesText(diskBytesRead())} read`, undefined),
     progressIntervalMs,
@@ -46,6 +48,10 @@ export async function backupOfFiles<Totals>(
         ),
       ),
     )
+  } catch (cause) {
+    if (messageOf(cause).includes(copyPrefix))
+      progress.note(`The temporary files are in ${tmpdir()}. Set TMPDIR to use another directory.`)
+    throw cause
   } finally {
     clearInterval(timer)
   }

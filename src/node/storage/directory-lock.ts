@@ -6,7 +6,7 @@ import { type Disk, hasCode } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { StateCorruptError } from '../../store/rows/record.ts'
 import type { DataPath } from './data-directory.ts'
-import { isFullDisk, type StateDirectoriesOptions } from './state-directories.ts'
+import { blameMissingFile, isFullDisk, type StateDirectoriesOptions } from './state-directories.ts'
 
 /** The lock is held until it is closed, or until the process ends. */
 export type DirectoryLock = Pick<StateLevel, 'close'>
@@ -24,7 +24,7 @@ export async function lockDirectory(
   const openLockLevel = async (): Promise<StateLevel> => {
     await disk.makeDirectory(path)
     await disk.syncDirectory(directory)
-    return openLevel(path)
+    return openLevel(path).catch(blameMissingFile(path))
   }
   try {
     return await openLockLevel()

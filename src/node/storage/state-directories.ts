@@ -1,7 +1,7 @@
 // Manages the LevelDB directories `state-<n>` of a node: lists, names, opens and removes them.
 
 import { join } from 'node:path'
-import type { DiskFile } from '../../store/disk/disk.ts'
+import { type DiskFile, isDiskFull } from '../../store/disk/disk.ts'
 import type { DiskSpaceReserve } from '../../store/disk/reserve.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
@@ -135,13 +135,8 @@ export class StateDirectories {
     const { disk, directory, openLevel } = this.#options
     const path = join(directory, name)
     try {
-      return await openLevel(path)
+      return await openLevel(path).catch(blameMissingFile(path))
     } catch (error) {
-      if (isMissingFile(error)) {
-        throw new StateCorruptError(`The state in ${path} is corrupt: a file of it is missing.`, {
-          cause: error,
-        })
-      }
       if (
         !isFullDisk(error) ||
         !((await removeUnfinishedFiles(disk, path)) || (await this.#reserve.release()))
@@ -291,12 +286,16 @@ export function stateDirectoryNumberOf(name: string): number {
   return Number(name.slice('state-'.length))
 }
 
-function isMissingFile(error: unknown): boolean {
-  return messageMatches(error, /No such file or directory/)
+/** A `catch` handler for opening the LevelDB in `path`. LevelDB reports a missing file as a disk error. */
+export function blameMissingFile(path: string): (cause: unknown) => never {
+  return (cause) => {
+    if (!messageMatches(cause, /No such file or directory/)) throw cause
+    throw new StateCorruptError(`The state in ${path} is corrupt: a file of it is missing.`, { cause })
+  }
 }
 
 export function isFullDisk(error: unknown): boolean {
-  return messageMatches(error, /No space left on device|Disk quota exceeded/)
+  return isDiskFull(error) || messageMatches(error, /No space left on device|quota exceeded/i)
 }
 
 /** Tests the messages of an error and its causes, because LevelDB's errors differ only in their text. */

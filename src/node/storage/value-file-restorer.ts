@@ -43,7 +43,7 @@ export class ValueFileRestorer {
       await repairs().add({ what: 'values', why })
       return true
     } catch (cause) {
-      onNotice(new Error('The value files could not be checked or written again.', { cause }))
+      onNotice(new Error('The files of the state could not be checked or written again.', { cause }))
       return false
     }
   }

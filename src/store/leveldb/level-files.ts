@@ -19,7 +19,7 @@
 
 import { join } from 'node:path'
 import { messageOf } from '../../protocol/errors.ts'
-import { type Disk, type DiskFile, hasCode } from '../disk/disk.ts'
+import { type Disk, type DiskFile, hasCode, ignoreMissing } from '../disk/disk.ts'
 import { catchFormatError, LevelFormatError } from './level-bytes.ts'
 import {
   type LiveTable,
@@ -38,8 +38,8 @@ import { readAhead } from './read-ahead.ts'
  * The result of checking a LevelDB's files. `why` is a clause for a message.
  * - `unverified`: the files do not show that the state is complete. Perhaps only the end of a log is torn.
  *   The caller must open LevelDB and verify all rows.
- * - `corrupt`: a table is missing or altered. If only a table's filter is corrupt, verifying all rows finds
- *   nothing, although lookups by key may miss rows.
+ * - `corrupt`: a table is missing or altered, or the list of tables is lost. If only a table's filter is
+ *   corrupt, verifying all rows finds nothing, although lookups by key may miss rows.
  */
 export type LevelFileCheckResult =
   | { readonly type: 'intact'; readonly bytes: number }
@@ -52,6 +52,9 @@ export type LevelFileCheckResult =
  * file is found when its row is read.
  */
 const knownFileNamePattern = /^(CURRENT|LOCK|LOG|LOG\.old|MANIFEST-\d+|\d+\.(log|ldb|dbtmp|values)|frozen)$/
+
+/** Only the first record of a MANIFEST has this name. */
+const comparatorName = 'leveldb.BytewiseComparator'
 
 /** The options of `checkLevelFiles`. */
 export type FileCheckOptions = {
@@ -73,6 +76,10 @@ export async function checkLevelFiles(
   let reasonLogsAreIncomplete: string | undefined
   try {
     names = new Set(await disk.list(directory))
+    // LevelDB must not open tables without their list, because it would remove them as unused.
+    const hasTables = [...names].some((name) => name.endsWith('.ldb'))
+    if (hasTables && (await isManifestLost(disk, directory)))
+      return { type: 'corrupt', why: 'CURRENT or its MANIFEST is lost' }
     const unknownFileName = [...names].find((name) => !knownFileNamePattern.test(name))
     if (unknownFileName !== undefined) return { type: 'unverified', why: `${unknownFileName} is not known` }
     const liveFiles = await readCurrentManifest(disk, directory, names)
@@ -117,7 +124,7 @@ async function readCurrentManifest(
     throw new LevelFormatError(`CURRENT does not name ${name}`)
   const bytes = await readFileFrom(disk, join(directory, name))
   const { comparator, logNumber, tables } = parseManifest(name, bytes)
-  if (comparator !== 'leveldb.BytewiseComparator' || logNumber === undefined) {
+  if (comparator !== comparatorName || logNumber === undefined) {
     throw new LevelFormatError(`${name} is incomplete`)
   }
   return { logNumber, tables }
@@ -214,4 +221,12 @@ export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile
 export async function loadManifest(disk: Disk, directory: string): Promise<Manifest> {
   const name = (await readFileFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
   return readManifest(await readFileFrom(disk, join(directory, name)))
+}
+
+/** Whether CURRENT or its MANIFEST was deleted or emptied, even if LevelDB has appended to it since. */
+export async function isManifestLost(disk: Disk, directory: string): Promise<boolean> {
+  const read = (name: string) => readFileFrom(disk, join(directory, name)).catch(ignoreMissing)
+  const name = (await read('CURRENT'))?.toString().trimEnd() ?? ''
+  const bytes = /^MANIFEST-\d+$/.test(name) ? await read(name) : undefined
+  return bytes?.includes(comparatorName) !== true
 }

@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import { type Disk, hasCode, isUnreadable } from '../disk/disk.ts'
 import { catchFormatError, LevelFormatError, levelReader } from './level-bytes.ts'
-import { loadManifest } from './level-files.ts'
+import { isManifestLost, loadManifest } from './level-files.ts'
 import { selectLogFiles, tableFile, userKey } from './level-records.ts'
 import { salvageBatches } from './log-salvage.ts'
 import { type CorruptRange, compareByKeyThenNewest, type RowVersion, salvageTable } from './table-salvage.ts'
@@ -90,6 +90,7 @@ async function listFiles(
   const names = await disk.list(directory)
   const logsFrom = (number: number) => selectLogFiles(names, number).map(({ name }) => name)
   try {
+    if (await isManifestLost(disk, directory)) throw new LevelFormatError('the MANIFEST is lost')
     const { tables, logNumber = 0 } = await loadManifest(disk, directory)
     const nameOf = (key: Buffer) => userKey(key).toString('latin1')
     return {

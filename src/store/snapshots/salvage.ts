@@ -13,7 +13,7 @@ import { writeBatch } from '../engine/writer.ts'
 import { type CorruptFileRange, salvageLevel } from '../leveldb/level-salvage.ts'
 import { isHistoryValue, keyCoveredByChecksum } from '../rows/history-keys.ts'
 import { checkHistoryValue } from '../rows/history-rows.ts'
-import { RecordView, rowName, StateCorruptError, unseal } from '../rows/record.ts'
+import { RecordView, revisionOf, rowName, StateCorruptError, unseal } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { isRecord, localTable, metaKey, tableOf } from '../rows/row-keys.ts'
 import {
@@ -100,7 +100,8 @@ export async function copyState(
   // Losses are ignored here, because `surveyState` has already reported them.
   const survivingRows = readableRows(source, () => {})
   const rowHashSum = new RowSum()
-  let { nextStore } = survey.meta
+  // The metadata row may be older than other rows, whose numbers must not be given out again.
+  let { nextStore, revision } = survey.meta
   let rowsToWrite = [encodeSnapshotLoading({ ...digestOf(survey.meta), term, after: undefined })]
   let unwrittenBytes = 0
   for await (const row of survey.isComplete
@@ -109,6 +110,7 @@ export async function copyState(
     const { key, value } = row
     if (metaKey.equals(key)) continue
     if (tableOf(key) === 'stores') nextStore = Math.max(nextStore, decodeStore(key, value).number + 1)
+    if (isRecord(key)) revision = Math.max(revision, revisionOf(value))
     rowHashSum.add(hashRow(keyCoveredByChecksum(key), value))
     rowsToWrite.push(row)
     unwrittenBytes += key.length + value.length
@@ -122,6 +124,7 @@ export async function copyState(
     : {
         ...survey.meta,
         nextStore,
+        revision,
         sum: rowHashSum.hex,
         unfinished: undefined,
         tombstones: undefined,

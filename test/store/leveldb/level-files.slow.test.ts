@@ -175,7 +175,7 @@ describe('the files of LevelDB', () => {
         const opened = await temporary()
         await cp(directory, opened, { recursive: true })
         expect(await dump(opened), `seed ${seed}: bit ${bit} of byte ${at} of ${name}`).toEqual(expected)
-      } else {
+      } else if (found.why !== 'CURRENT or its MANIFEST is lost') {
         expect(found.type, `seed ${seed}: byte ${at} of ${name}`).toBe(
           tables.includes(name) ? 'corrupt' : 'unverified',
         )
@@ -243,18 +243,21 @@ describe('the files of LevelDB', () => {
     })
   })
 
+  it('reports tables without their list as corrupt, because LevelDB would remove them', async () => {
+    for (const name of ['CURRENT', manifest]) {
+      for (const tamper of [unlink, truncate, (path: string) => writeFile(path, 'MANIFEST-000001\n')]) {
+        const directory = await copied()
+        await tamper(join(directory, name))
+        expect(await check(directory)).toEqual({ type: 'corrupt', why: 'CURRENT or its MANIFEST is lost' })
+      }
+    }
+  })
+
   it('reports a LevelDB directory as unverified if it has an unknown file, or a required file is missing or truncated', async () => {
     const tampers: readonly (readonly [string, (directory: string) => Promise<unknown>, string])[] = [
       ['a file nobody knows', (at) => writeFile(join(at, 'readme.txt'), ''), 'readme.txt'],
       ['a table of an older LevelDB', (at) => writeFile(join(at, '000099.sst'), ''), '000099.sst'],
       ['a second MANIFEST', (at) => cp(join(at, manifest), join(at, 'MANIFEST-000999')), '2 MANIFESTs'],
-      ['no MANIFEST', (at) => unlink(join(at, manifest)), '0 MANIFESTs'],
-      ['no CURRENT', (at) => unlink(join(at, 'CURRENT')), 'CURRENT'],
-      [
-        'a CURRENT that names another',
-        (at) => writeFile(join(at, 'CURRENT'), 'MANIFEST-000001\n'),
-        'CURRENT',
-      ],
       ['no log', (at) => unlink(join(at, log)), 'log'],
       ['a log that ends early', (at) => truncate(join(at, log), 1000), log],
       ['a log with more behind', (at) => writeFile(join(at, log), 'more', { flag: 'a' }), log],
