@@ -20,8 +20,9 @@ import { InProcessCluster } from '../../support/in-process-cluster.ts'
 
 const seed = Number(process.env['TRIVET_SEED'] ?? 1)
 
-/** `losesNothing` lists the moments at which a start and its advice must keep every key. */
 const moments = ['running', 'stopped', 'killed'] as const
+
+/** `losesNothing` lists the moments at which a start and its advice must keep every key. */
 const kinds: readonly { kind: string; pattern: RegExp; at?: number; losesNothing: readonly string[] }[] = [
   { kind: '*.log', pattern: /\.log$/, losesNothing: ['running', 'stopped'] },
   { kind: '*.ldb', pattern: /\.ldb$/, losesNothing: [] },
@@ -42,7 +43,6 @@ let cluster: InProcessCluster
 let data: string
 let images: string
 const agedKeys = new Map<string, string>()
-const outcomes: string[] = []
 
 function copy(from: string, to: string): void {
   rmSync(to, { recursive: true, force: true })
@@ -93,10 +93,7 @@ beforeAll(async () => {
 
 afterEach(stop)
 
-afterAll(async () => {
-  await cluster[Symbol.asyncDispose]()
-  if (process.env['TRIVET_OUTCOMES'] !== undefined) process.stdout.write(`${outcomes.join('\n')}\n`)
-})
+afterAll(() => cluster[Symbol.asyncDispose]())
 
 /** Runs a command on the directory. It must not crash, and must change no file unless it has recovered. */
 async function trivet(...args: string[]): Promise<{ status: number; text: string }> {
@@ -157,9 +154,12 @@ async function startAndFollowAdvice(keys: ReadonlyMap<string, string>): Promise<
   return `${advice.salvage ? 'salvage' : 'recover'}: ${await recover(keys, advice.salvage ? ['--salvage'] : [])}`
 }
 
-const cases = kinds.flatMap((kind) =>
-  ['deleted', 'emptied'].flatMap((how) => moments.map((moment) => ({ ...kind, how, moment }))),
-)
+const cases = kinds
+  .flatMap((kind) =>
+    ['deleted', 'emptied'].flatMap((how) => moments.map((moment) => ({ ...kind, how, moment }))),
+  )
+  // LevelDB maps its tables, so emptying one can end this process with SIGBUS. For the files, that is a kill.
+  .filter(({ kind, how, moment }) => !(kind.endsWith('.ldb') && how === 'emptied' && moment === 'running'))
 
 it.each(cases)(
   `keeps all keys or reports a loss: $kind $how, node $moment (seed ${seed})`,
@@ -174,19 +174,15 @@ it.each(cases)(
       .filter((path) => pattern.test(path))
       .slice(at)
     expect(paths).not.toEqual([])
-    for (const path of paths) {
-      // LevelDB maps its tables, so emptying one in place could end this process with SIGBUS.
-      if (how === 'emptied' && path.endsWith('.ldb')) await stop()
-      if (how === 'deleted') rmSync(path, { force: true })
-      else if (existsSync(path)) truncateSync(path)
-    }
+    for (const path of paths) (how === 'deleted' ? rmSync : truncateSync)(path)
     await stop()
     copy(data, join(images, 'damaged'))
     const afterBackup = await backUp(keys)
     const afterStart = await startAndFollowAdvice(keys)
     copy(join(images, 'damaged'), data)
     const afterSalvage = await recover(keys, ['--salvage'])
-    outcomes.push(`| ${[kind, how, moment, afterBackup, afterStart, afterSalvage].join(' | ')} |`)
+    if (process.env['TRIVET_OUTCOMES'] !== undefined)
+      process.stdout.write(`| ${[kind, how, moment, afterBackup, afterStart, afterSalvage].join(' | ')} |\n`)
     // A start must not destroy what a salvage could have saved.
     if (losesNothing.includes(moment) || afterSalvage === 'all keys') expect(afterStart).toContain('all keys')
     if (afterSalvage === 'some lost, told') expect(afterStart).not.toContain('no keys')
