@@ -47,6 +47,10 @@ async function salvageAndContinue({ entries }: Written, seed: number): Promise<v
 
 it.each(Object.entries({ log, historyLog, leaseLog, tokenLog }))(
   'applies the rest of the log to a salvage of missing and old rows: %s',
-  (_, logs) =>
-    fc.assert(fc.asyncProperty(logs, fc.nat(), salvageAndContinue), { numRuns: 100, endOnFailure: true }),
+  async (_, logs) => {
+    await fc.assert(fc.asyncProperty(logs, fc.nat(), salvageAndContinue), {
+      numRuns: 100,
+      endOnFailure: true,
+    })
+  },
 )
