@@ -104,7 +104,15 @@ describe.each([
 it('reports no loss while batches, flushes and reopenings overlap', async () => {
   const { level, check, write, notices } = await openState()
   const tables = level.tables ?? assert.fail()
-  for (let round = 0; round < 12; round++) {
+  // This batch overtakes its flush, so the new log is empty although a batch came later.
+  const native = LevelOnDisk.prototype as unknown as { compactRange(...range: unknown[]): Promise<void> }
+  vi.spyOn(native, 'compactRange').mockImplementationOnce(async function (this: typeof native, ...range) {
+    await write('b')
+    await this.compactRange(...range)
+  })
+  await tables.flushMemtable()
+  await check()
+  for (let round = 0; round < 5; round++) {
     let isDone = false
     const flush = round % 4 === 0 ? tables.reopen({ onError: vi.fn() }) : tables.flushMemtable()
     const work = Promise.all([write('b'), flush]).finally(() => {
