@@ -31,11 +31,11 @@ export class DiskSpaceReserve {
   }
 
   /**
-   * Creates the file, or extends it to its full size. If the disk has too little space, removes the file and
-   * returns false.
+   * Creates the file, or extends it to this fraction of its full size. If the disk has too little space,
+   * removes the file and returns false.
    */
-  allocate(): Promise<boolean> {
-    return this.#mutex.run(() => this.#allocate())
+  allocate(fraction = 1): Promise<boolean> {
+    return this.#mutex.run(() => this.#allocate(Math.ceil(fraction * this.#reservedBytes)))
   }
 
   /** Removes the file, which frees its space. Returns false if there was no file. */
@@ -43,21 +43,17 @@ export class DiskSpaceReserve {
     return this.#mutex.run(() => this.#release())
   }
 
-  async #allocate(): Promise<boolean> {
+  async #allocate(bytes: number): Promise<boolean> {
     // Zeros would reserve almost nothing on a file system that compresses.
     const cipher = createCipheriv('aes-128-ctr', Buffer.alloc(16), Buffer.alloc(16))
-    const noise = cipher.update(Buffer.alloc(Math.min(writeStepBytes, this.#reservedBytes)))
+    const noise = cipher.update(Buffer.alloc(Math.min(writeStepBytes, bytes)))
     const file =
       (await this.#disk.open(this.#path, { access: 'write' }).catch(ignoreMissing)) ??
       (await this.#disk.open(this.#path, { access: 'create' }))
     try {
       // Start at the current size, because a crash or a full disk may have left a shorter file.
-      for (
-        let writeOffset = await file.size();
-        writeOffset < this.#reservedBytes;
-        writeOffset += noise.length
-      ) {
-        await file.write(writeOffset, noise.subarray(0, this.#reservedBytes - writeOffset))
+      for (let writeOffset = await file.size(); writeOffset < bytes; writeOffset += noise.length) {
+        await file.write(writeOffset, noise.subarray(0, bytes - writeOffset))
         // Sync after each MiB. A single sync of the whole file would occupy the disk for long, and delay the
         // syncs of the Raft log.
         await file.sync()
@@ -73,7 +69,7 @@ export class DiskSpaceReserve {
       await file.close()
     }
     await this.#disk.syncDirectory(dirname(this.#path))
-    this.#isAllocated = true
+    this.#isAllocated = bytes === this.#reservedBytes
     return true
   }
 

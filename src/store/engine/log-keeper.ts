@@ -20,6 +20,9 @@ const headerBytes = 7
 /** LevelDB skips a flush that has waited behind a batch, so one attempt may not be enough. */
 const flushAttempts = 3
 
+/** This much of a released reserve is still free after the flush of a full memtable. */
+const reserveFractionAfterFlush = 1 / 4
+
 type KeptLevel = {
   readonly memtableBytes: number
   /** False while LevelDB is closed, or if its directory was replaced, whose files a flush would destroy. */
@@ -34,7 +37,7 @@ export class LogKeeper {
   /** Gets the messages for the operator. */
   onNotice: ((error: Error) => void) | undefined
   /** Released if a flush would not fit on the disk otherwise. */
-  reserve: Pick<DiskSpaceReserve, 'release'> | undefined
+  reserve: DiskSpaceReserve | undefined
   readonly #level: KeptLevel
   readonly #manifest: ManifestFollower
   readonly #mutex = new Mutex()
@@ -45,6 +48,7 @@ export class LogKeeper {
   readonly #flushes = { begun: 0, ended: 0 }
   /** The last lost log. It is remembered because an emptied log looks new after a flush that has failed. */
   #lostLog: SuspectLog | undefined
+  #hasReleasedReserve = false
 
   constructor(level: KeptLevel, manifest: ManifestFollower) {
     this.#level = level
@@ -100,6 +104,8 @@ export class LogKeeper {
         // This is the last chance, so the flush is tried even without space.
         await this.#makeSpace().catch(() => 'a disk that has failed also fails the flush')
         if (!(await this.#flush(await this.#oldestLiveLog()))) this.onNotice?.(new Error(warning))
+        // The next start needs some space too, and another program may fill the disk until then.
+        if (this.#hasReleasedReserve) await this.reserve?.allocate(reserveFractionAfterFlush)
       })
       .catch((cause: unknown) => this.onNotice?.(new Error(warning, { cause })))
   }
@@ -135,7 +141,7 @@ export class LogKeeper {
   /** Resolves with whether the disk has space for a flush. */
   async #makeSpace(): Promise<boolean> {
     if ((await freeBytesAt(this.#manifest.directory)) >= this.#unflushedBytes + MiB) return true
-    await this.reserve?.release()
+    if (await this.reserve?.release()) this.#hasReleasedReserve = true
     return (await freeBytesAt(this.#manifest.directory)) >= this.#unflushedBytes + MiB
   }
 

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { DiskSpaceReserve } from '../../../src/store/disk/reserve.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
 import { set, TestStates } from '../../support/state-fixtures.ts'
@@ -53,6 +54,13 @@ async function openState() {
       expect(await found.text('a')).toBe(large)
     },
   }
+}
+
+async function allocatedReserve() {
+  const path = join(await states.directory(), 'reserve')
+  const reserve = new DiskSpaceReserve({ disk: realDisk, path, bytes: 4000 })
+  await reserve.allocate()
+  return { reserve, path }
 }
 
 const empty = (path: string) => writeFileSync(path, '')
@@ -131,15 +139,25 @@ it('releases the reserve on a full disk, and waits for space instead of risking 
   clean(empty)
   await expect(check()).rejects.toThrow('Free some space')
   await expect(state.copies.backup().next()).rejects.toMatchObject({ code: 'storage-full' })
-  state.useReserve({
-    release: async () => {
-      statfs.mockRestore()
-      return true
-    },
+  const { reserve } = await allocatedReserve()
+  vi.spyOn(reserve, 'release').mockImplementation(async () => {
+    statfs.mockRestore()
+    return true
   })
+  state.useReserve(reserve)
   await check()
   expect(notices.at(-1)).toContain('has saved')
   await expectAllOnDisk()
+})
+
+it('leaves a part of the reserve for the next start when it closes on a full disk', async () => {
+  const { state } = await openState()
+  const { reserve, path } = await allocatedReserve()
+  state.useReserve(reserve)
+  reportFullDisk()
+  await state.close()
+  expect(fs.statSync(path).size).toBe(1000)
+  expect(reserve.isAllocated).toBe(false)
 })
 
 it('saves the rows of a lost log when a failed state is closed, even if no space is reported', async () => {
