@@ -10,7 +10,7 @@ import { hasCode } from '../../store/disk/disk.ts'
 import { realDisk } from '../../store/disk/real-disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { loadManifest } from '../../store/leveldb/level-files.ts'
-import { tableFile } from '../../store/leveldb/level-records.ts'
+import { readIntactPartOfManifest, tableFile } from '../../store/leveldb/level-records.ts'
 import { StateCorruptError } from '../../store/rows/record.ts'
 
 /** The names of the temporary directories begin with this. */
@@ -52,17 +52,19 @@ export async function withLevelCopies<T>(
 
 /**
  * Links the files that a newly opened state only reads or removes. The links are symbolic, because the copy
- * may be on another file system. A table that the MANIFEST does not list is copied, because LevelDB may reuse
- * its name, and would write through a link.
+ * may be on another file system. A table that the MANIFEST does not list is left out, because LevelDB may
+ * reuse its name, and would write through a link.
  */
 async function copyLevel({ from, to }: { readonly from: string; readonly to: string }): Promise<void> {
   // LevelDB reports an unreadable MANIFEST when it opens the copy.
-  const { tables } = await loadManifest(realDisk, from).catch(() => ({ tables: [] }))
+  const { tables } = await loadManifest(realDisk, from, readIntactPartOfManifest).catch(() => ({
+    tables: [],
+  }))
   const liveTables = new Set(tables.map(tableFile))
   for (const name of await readdir(from)) {
     if (liveTables.has(name) || /^\d+\.(log|values)$/.test(name))
       await symlink(join(from, name), join(to, name))
-    else if (/^(CURRENT|MANIFEST-\d+|\d+\.ldb)$/.test(name)) await copyFile(join(from, name), join(to, name))
+    else if (/^(CURRENT|MANIFEST-\d+)$/.test(name)) await copyFile(join(from, name), join(to, name))
   }
   if (await canLock(from)) await symlink(join(from, 'LOCK'), join(to, 'LOCK'))
 }

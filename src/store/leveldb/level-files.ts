@@ -218,9 +218,9 @@ export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile
 }
 
 /** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is malformed. */
-export async function loadManifest(disk: Disk, directory: string): Promise<Manifest> {
+export async function loadManifest(disk: Disk, directory: string, parse = readManifest): Promise<Manifest> {
   const name = (await readFileFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
-  return readManifest(await readFileFrom(disk, join(directory, name)))
+  return parse(await readFileFrom(disk, join(directory, name)))
 }
 
 /** Whether CURRENT or its MANIFEST was deleted or emptied, even if LevelDB has appended to it since. */

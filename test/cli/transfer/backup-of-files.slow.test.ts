@@ -1,14 +1,16 @@
 // Tests `trivet backup --data` on real files. `test/system/integration/lost-files` tries it on damaged ones.
 
-import { createReadStream, existsSync } from 'node:fs'
-import { cp, readdir, rm } from 'node:fs/promises'
+import { createReadStream, existsSync, globSync, lstatSync } from 'node:fs'
+import { appendFile, cp, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { withLevelCopies } from '../../../src/cli/server/level-copies.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import { decodeRows } from '../../../src/protocol/backup.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { tableFile } from '../../../src/store/leveldb/level-records.ts'
 import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import { trivetHere } from '../../support/cli-in-process.ts'
 import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
@@ -88,6 +90,23 @@ it('warns of a lost log, and refuses if the state is corrupt too', async () => {
     status: 1,
     keys: undefined,
     stderr: expect.stringContaining('no intact state'),
+  })
+})
+
+it('copies no table and writes into none, although a crash has torn the MANIFEST and left tables', async () => {
+  const { data, storage } = await openNode()
+  await storage.close()
+  const state = join(data, 'state-0')
+  // Without the log, only the table can give the key.
+  await rm(join(data, 'log'), { recursive: true })
+  for (const path of globSync(join(state, 'MANIFEST-*'))) await appendFile(path, 'torn')
+  for (let number = 6; number < 20; number++) await appendFile(join(state, tableFile({ number })), 'torn')
+  expect((await backUp(data)).keys).toEqual(['applied'])
+  const parent = await temporaryDirectory()
+  await withLevelCopies(parent, async (openCopy) => {
+    await (await openCopy(state)).close()
+    const tables = globSync(join(parent, '*/*/*.ldb'))
+    expect(tables.map((path) => lstatSync(path).isSymbolicLink())).toEqual([true])
   })
 })
 
