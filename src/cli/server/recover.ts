@@ -4,6 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { decideRecovery, type ReadinessResponse } from '../../node/diagnosis/recovery-decision.ts'
 import { peerKeyPath, renewPeerKey } from '../../node/libp2p/peer-key.ts'
@@ -16,6 +17,7 @@ import {
   recover,
 } from '../../node/storage/recovery.ts'
 import { plannedIdentity } from '../../node/storage/recovery-plan.ts'
+import { isFullDisk } from '../../node/storage/state-directories.ts'
 import { findingText, stepLines } from '../../protocol/diagnosis.ts'
 import { escapeControls } from '../../protocol/hidden-characters.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
@@ -46,10 +48,17 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   const key = await checkKey(data)
   const recoveryOptions = recoveryOptionsOf(data, key)
   if ((await plannedIdentity(recoveryOptions))?.isNew) return finishInterrupted(recoveryOptions, force)
-  const inspection = await withPidInLockError(data, nodePidPath(data), () =>
-    withLevelCopies(data, (openCopy) =>
+  const inspectBelow = (parent: string) =>
+    withLevelCopies(parent, (openCopy) =>
       inspectStoppedNode({ ...recoveryOptions, openLevel: openCopy }, { salvage }),
-    ),
+    )
+  const inspection = await withPidInLockError(data, nodePidPath(data), () =>
+    // The data's disk comes first, because a container may have no temporary directory.
+    inspectBelow(data).catch((error: unknown) => {
+      const lacksLinks = error instanceof Error && 'syscall' in error && error.syscall === 'symlink'
+      if (lacksLinks || isFullDisk(error)) return inspectBelow(tmpdir())
+      throw error
+    }),
   )
   const launchRecord = await readLaunchRecord(data)
   const readinessByNode = await probeOtherNodes(inspection, launchRecord)

@@ -61,6 +61,23 @@ async function refusalOf(data: string): Promise<string> {
 }
 
 describe('trivet recover', () => {
+  it.each([
+    ['has no symbolic links', 'symlink', 'EPERM'],
+    ['is full', 'copyFile', 'ENOSPC'],
+  ])('inspects a node whose disk %s', async (_, syscall, code) => {
+    const { data } = await stoppedNodeDirectory(await unreachableAddresses())
+    const faultyDisk = `
+      import fs from 'node:fs/promises'
+      import { syncBuiltinESMExports } from 'node:module'
+      const call = fs.${syscall}
+      const error = Object.assign(new Error(), ${JSON.stringify({ syscall, code })})
+      fs.${syscall} = (from, to) => to.startsWith(${JSON.stringify(data)}) ? Promise.reject(error) : call(from, to)
+      syncBuiltinESMExports()`
+    const env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(faultyDisk)}` }
+    const { stdout } = await trivet(['recover', '--data', data], { env })
+    expect(stdout.toString()).toContain('up to entry 3 of term 2')
+  })
+
   it('without --force, only prints the state of the node and which writes a recovery could lose', async () => {
     const http = await unreachableAddresses()
     const { data, peer } = await stoppedNodeDirectory(http)
