@@ -132,6 +132,16 @@ it('writes a burst of lines in their order', async () => {
   expect(await readFile(logPath(directory), 'utf8')).toBe(lines.join(''))
 })
 
+it('drops no line of a long log whose disk keeps up', async () => {
+  const directory = await temporaryDirectory()
+  const { file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
+  for (let count = 0; count < 17; count++) {
+    file?.write('x'.repeat(2 ** 20))
+    await file?.reopen()
+  }
+  expect((await readFile(logPath(directory))).length).toBe(17 * 2 ** 20)
+})
+
 const small = { id: 'n1', level: 'info', output: 'file', maxFileBytes: 2000 } as const
 const filler = 'x'.repeat(2000)
 

@@ -93,15 +93,18 @@ it('warns of a lost log, and refuses if the state is corrupt too', async () => {
   })
 })
 
-it('copies no table and writes into none, although a crash has torn the MANIFEST and left tables', async () => {
+it('writes into no unfinished table, whose name LevelDB reuses', async () => {
+  const data = await killedNode()
+  for (let number = 4; number < 10; number++)
+    await appendFile(join(data, 'state-0', tableFile({ number })), 'unfinished')
+  expect((await backUp(data)).keys).toEqual(['applied', 'logged', 'tail'])
+})
+
+it('links the tables of a MANIFEST that a crash has torn, because copies may not fit', async () => {
   const { data, storage } = await openNode()
   await storage.close()
   const state = join(data, 'state-0')
-  // Without the log, only the table can give the key.
-  await rm(join(data, 'log'), { recursive: true })
   for (const path of globSync(join(state, 'MANIFEST-*'))) await appendFile(path, 'torn')
-  for (let number = 6; number < 20; number++) await appendFile(join(state, tableFile({ number })), 'torn')
-  expect((await backUp(data)).keys).toEqual(['applied'])
   const parent = await temporaryDirectory()
   await withLevelCopies(parent, async (openCopy) => {
     await (await openCopy(state)).close()
