@@ -25,3 +25,18 @@ it.each<[string, (second: number) => Progress | undefined, number]>([
     patience.observe(new Map([['n1', { invocation: '1', state: 'not-ready', progress: progressAt(second) }]]))
   expect(second).toBe(seconds)
 })
+
+it.each([
+  ['opens its port after a minute', '1', 60, 90],
+  ['never opens its port', '1', Infinity, 95],
+  ['is stopped', undefined, Infinity, 31],
+])(
+  'counts a short timeout from the end of the silent start, if a node %s',
+  (_, invocation, opensAt, seconds) => {
+    let second = 0
+    const patience = new Patience(30_000, () => 1000 * second)
+    for (; !patience.isOver && second < 10_000; second++)
+      patience.observe(new Map([['n1', { invocation, state: second < opensAt ? 'silent' : 'not-ready' }]]))
+    expect(second).toBe(seconds)
+  },
+)
