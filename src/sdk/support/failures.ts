@@ -10,9 +10,12 @@ export function isTransient(error: unknown): boolean {
 }
 
 /** The error of a call with `atomic: false` that may be half done. A refusal keeps its code, which says what to mend. */
-export function halfDoneError(error: unknown): TrivetError {
-  if (!(error instanceof TrivetError))
+export function halfDoneError(error: unknown, signal: AbortSignal | undefined): unknown {
+  if (!(error instanceof TrivetError)) {
+    // The application catches the errors of its token function by their class, and they claim no outcome.
+    if (!signal?.aborted) return error
     return new TrivetError('outcome-unknown', 'The call has ended halfway: repeat it', { cause: error })
+  }
   // A copy, because other calls may have got the same error.
   const copy = new TrivetError(error.code, error.detail, error)
   return Object.defineProperty(copy, 'outcome', { value: 'unknown' })

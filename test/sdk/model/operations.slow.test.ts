@@ -212,6 +212,16 @@ describe('a range that is too large to be deleted at once', () => {
   )
 })
 
+it('a half-done call rejects with the error of its token function', async () => {
+  const loggedOut = new Error('Log in again')
+  let callCount = 0
+  const token = async () => (++callCount === 1 ? 'secret' : Promise.reject(loggedOut))
+  await using client = connect({ endpoints: [server.url], token })
+  const entries = Object.entries({ first: '', second: '' })
+  await expect(client.store(store.name).setMany(entries, { atomic: false })).rejects.toBe(loggedOut)
+  expect(await store.existsMany(['first', 'second'])).toEqual([true, false])
+})
+
 describe('compare and swap', () => {
   it('swap() fails if the key has changed since it was read, and returns a new handle with which a retry succeeds', async () => {
     await store.set('k', 'a')
