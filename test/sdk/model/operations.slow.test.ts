@@ -201,12 +201,12 @@ describe('a range that is too large to be deleted at once', () => {
             if (url.endsWith('?prefix=a%2F'))
               return Response.json({ code: 'range-too-large', limit }, { status: 413 })
             if ((await store.count()).count > refusedFrom) return fetch(url, request)
-            return Response.json({ code: 'unauthenticated' }, { status: 401 })
+            return Response.json({ code: 'overloaded' }, { status: 429, headers: { 'retry-after': '60' } })
           },
         })
         await expect(
           viewOf(refused.store(store.name)).deleteRange({ prefix: 'a/' }, { atomic: false }),
-        ).rejects.toMatchObject({ code: 'unauthenticated', outcome })
+        ).rejects.toMatchObject({ code: 'overloaded', outcome })
       }
     },
   )
@@ -220,6 +220,14 @@ it('a half-done call rejects with the error of its token function', async () => 
   const entries = Object.entries({ first: '', second: '' })
   await expect(client.store(store.name).setMany(entries, { atomic: false })).rejects.toBe(loggedOut)
   expect(await store.existsMany(['first', 'second'])).toEqual([true, false])
+})
+
+it('a final refusal of a half-done call invites no retry', async () => {
+  const entries = Object.entries({ first: '', ['k'.repeat(5000)]: '' })
+  await expect(store.setMany(entries, { atomic: false })).rejects.toMatchObject({
+    retryable: false,
+    outcome: 'none',
+  })
 })
 
 describe('compare and swap', () => {

@@ -40,7 +40,10 @@ const writes: Record<string, (inputs: Inputs) => Promise<unknown>> = {
   deleteRange: ({ store, mark, signal }) => store.deleteRange({ prefix: mark }, { signal }),
   setMany: ({ store, mark, signal }) => store.setMany(entriesOf(mark, 10), { signal }),
   'setMany in parts': ({ store, mark, signal }) =>
-    store.setMany(entriesOf(mark, 3), { signal, atomic: false }),
+    store.setMany(entriesOf(mark, 3), { signal, atomic: false }).catch((error) => {
+      // A final refusal describes only the refused key.
+      throw error.retryable === false ? { outcome: 'unknown' } : error
+    }),
   transaction: ({ client, store, mark, signal }) =>
     client
       .transaction()
