@@ -6,7 +6,7 @@ import { isInstance } from './runtime.ts'
 
 /** Whether the cluster was unavailable or busy, so that an idempotent call may succeed later. */
 export function isTransient(error: unknown): boolean {
-  return error instanceof TrivetError && (error.retryable || error.code === 'outcome-unknown')
+  return error instanceof TrivetError && (error.retryable || error.outcome === 'unknown')
 }
 
 /** The error of a call with `atomic: false` that may be half done. */

@@ -3,6 +3,7 @@
 import { createReadStream, existsSync, globSync, lstatSync } from 'node:fs'
 import { appendFile, cp, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { Level } from 'level'
 import { expect, it } from 'vitest'
 import { withLevelCopies } from '../../../src/cli/server/level-copies.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
@@ -91,6 +92,14 @@ it('warns of a lost log, and refuses if the state is corrupt too', async () => {
     keys: undefined,
     stderr: expect.stringContaining('no intact state'),
   })
+})
+
+it('refuses a state whose files are intact, but lack a row', async () => {
+  const data = await killedNode()
+  const level = new Level<Buffer, Buffer>(join(data, 'state-0'), { keyEncoding: 'buffer' })
+  for (const key of await level.keys().all()) if (key.includes('applied')) await level.del(key)
+  await level.close()
+  expect(await backUp(data)).toMatchObject({ status: 1, stderr: expect.stringContaining('no intact state') })
 })
 
 it('writes into no unfinished table, whose name LevelDB reuses', async () => {

@@ -42,7 +42,9 @@ const writes: Record<string, (inputs: Inputs) => Promise<unknown>> = {
   'setMany in parts': ({ store, mark, signal }) =>
     store.setMany(entriesOf(mark, 3), { signal, atomic: false }).catch((error) => {
       // A final refusal describes only the refused key.
-      throw error.retryable === false ? { outcome: 'unknown' } : error
+      throw ['invalid-request', 'unauthenticated', 'session-expired'].includes(error.code)
+        ? { outcome: 'unknown' }
+        : error
     }),
   transaction: ({ client, store, mark, signal }) =>
     client
