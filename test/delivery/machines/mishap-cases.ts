@@ -176,9 +176,12 @@ async function interruptedUpgrade(): Promise<void> {
   await run('trivet status', /is open.*n1, n2, n3 run with --hold-upgrade/s)
 }
 
-/** Stands in for gigabytes of data: in a node's first three minutes, each read of a file takes 15 s. */
+/** Stands in for gigabytes of data: for three minutes, each read of a node's state or log takes 15 s. */
 const slowDisk = `const fs = require('node:fs'), { read } = fs
-fs.read = (...args) => (process.uptime() < 180 ? setTimeout(read, 15_000, ...args) : read(...args))
+let end
+const isData = (fd) => /n2.(state-|log.)/.test(fs.readlinkSync('/proc/self/fd/' + fd))
+const isSlow = (fd) => isData(fd) && process.uptime() < (end ??= process.uptime() + 180)
+fs.read = (...args) => (isSlow(args[0]) ? setTimeout(read, 15_000, ...args) : read(...args))
 require('node:module').syncBuiltinESMExports()`
 
 /** The start outlasts the command's default timeout, and the node's port is closed for a part of it. */
@@ -196,7 +199,7 @@ async function slowStart(): Promise<void> {
   await besideWriter(() => run(deploy, /n2 is not ready yet \(opening.*3 of 3/s))
   // A starting node logs this line every 10 s.
   const reports = await run(`machine on 2 journalctl -u trivet -o cat | grep 'n2 is checking its'`)
-  assert(reports.trim().split('\n').length >= 16, 'the start was too quick')
+  assert(reports.trim().split('\n').length >= 17, 'the start was too quick')
 }
 
 export const mishapCases = {
