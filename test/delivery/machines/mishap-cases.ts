@@ -197,9 +197,11 @@ async function slowStart(): Promise<void> {
     machine on 2 'echo NODE_OPTIONS=--require=/opt/slow-disk.cjs >> /var/lib/trivet/trivet.env'
     echo 'limits: { keyBytes: 100 }' >> cluster/cluster.yml`)
   await besideWriter(() => run(deploy, /n2 is not ready yet \(opening.*3 of 3/s))
-  // A starting node logs this line every 10 s.
-  const reports = await run(`machine on 2 journalctl -u trivet -o cat | grep 'n2 is checking its'`)
-  assert(reports.trim().split('\n').length >= 17, 'the start was too quick')
+  const lines = (await run('machine on 2 journalctl -u trivet -o short-unix')).split('\n')
+  const lastTimeOf = (text: string) => Number.parseFloat(lines.findLast((line) => line.includes(text)) ?? '')
+  // A starting node logs its progress every 10 s.
+  const seconds = lastTimeOf('n2 is checking its') - lastTimeOf('Started trivet')
+  assert(seconds >= 170, `the start took only ${seconds} s`)
 }
 
 export const mishapCases = {
