@@ -20,7 +20,7 @@ export function historySteps(): void {
     await page
       .getByRole('row', { name: 'admin Deleted 0 keys under "<b>/" in default range-delete' })
       .waitFor()
-    await page.getByLabel('Action').selectOption('app-remove')
+    await page.getByLabel('Action').selectOption('app-update')
     await page.getByText('No entries match.').waitFor()
   })
 
