@@ -2,7 +2,7 @@
 
 import type { Survey } from './health.ts'
 
-/** A starting node keeps its port closed for a minute, and so cannot show its progress. Its process must load first. */
+/** A starting node keeps its port closed for up to this long, and so cannot show its progress. */
 const silentStartMs = 65_000
 
 export class Patience {

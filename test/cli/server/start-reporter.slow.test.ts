@@ -12,12 +12,16 @@ import { listeningLogger } from '../../support/http-client.ts'
 import { freePorts } from '../../support/ports.ts'
 import { TestStates } from '../../support/state-fixtures.ts'
 
-async function beginStart({ canSharePort = process.platform === 'linux', isRoutedByReadiness = true } = {}) {
+async function beginStart({
+  canSharePort = process.platform === 'linux',
+  isRoutedByReadiness = true,
+  loadMs = 0,
+} = {}) {
   await using testStates = new TestStates()
   const address = { host: '127.0.0.1', port: await freePorts(1) }
   const logger = listeningLogger()
   const timers = new Map<() => void, number>()
-  let [now, bytes] = [0, 0]
+  let [now, bytes] = [loadMs, 0]
   const after = (ms: number, run: () => void) => {
     timers.set(run, now + ms)
     return () => void timers.delete(run)
@@ -61,13 +65,13 @@ it('a quick start opens no port early, shares none, and logs nothing', async () 
   expect(lines).toEqual([])
 })
 
-it('outside Kubernetes, the port stays closed for the first minute, while the log reports', async () => {
-  const { url, lines, pass } = await beginStart({ isRoutedByReadiness: false })
-  await pass(59)
-  await eventually('five reports', () => lines.length === 5)
+it('outside Kubernetes, the port stays closed for the first minute of the process, while the log reports', async () => {
+  const { url, lines, pass } = await beginStart({ isRoutedByReadiness: false, loadMs: 20_000 })
+  await pass(39)
+  await eventually('three reports', () => lines.length === 3)
   expect(await isReachable(url)).toBe(false)
   await pass(1)
-  await eventually('the sixth report', () => lines.length === 6)
+  await eventually('the fourth report', () => lines.length === 4)
   expect(await statusOf(`${url}/livez`)).toBe(200)
 })
 
