@@ -79,6 +79,8 @@ export class SnapshotReceiver {
   #space: SnapshotSpace
   /** The members that have failed to send a chunk of their files during this fetch. */
   readonly #failedSenders = new Set<MemberId>()
+  /** The members that were asked during this fetch. */
+  readonly #triedSources = new Set<MemberId>()
   /** The snapshot that is being downloaded, verified or installed. */
   #currentSnapshot: Omit<SnapshotReport, 'receivedBytes'> | undefined
   #currentSnapshotBytes = 0
@@ -105,6 +107,11 @@ export class SnapshotReceiver {
     return this.#space.alarm
   }
 
+  /** Whether a member that may have the needed state has not been asked during this fetch. */
+  get hasUntriedSource(): boolean {
+    return this.#options.sources().some((peer) => !this.#triedSources.has(peer))
+  }
+
   get isRunning(): boolean {
     return this.#runningFetch !== undefined
   }
@@ -119,6 +126,7 @@ export class SnapshotReceiver {
       this.#runningFetch = undefined
       this.#space = new SnapshotSpace(this.#options)
       this.#failedSenders.clear()
+      this.#triedSources.clear()
     })
   }
 
@@ -138,6 +146,7 @@ export class SnapshotReceiver {
     while (this.#isSnapshotWanted()) {
       for (const source of sources()) {
         if (!this.#isSnapshotWanted()) return
+        this.#triedSources.add(source)
         try {
           if (await this.#fetchFrom(source)) break
         } catch (error) {

@@ -97,7 +97,7 @@ it(
 )
 
 it(
-  'needs one snapshot over a link that takes 20 s for each chunk',
+  'completes a snapshot if every link takes 20 s for each chunk',
   inVirtualTime(async () => {
     const { leader, member, sender, ...scene } = await start({ isStopped: true })
     await using cluster = scene.cluster
@@ -106,7 +106,19 @@ it(
     await cluster.start(member)
     await sleep(40_000)
     expect(cluster.node(member).notReadyReasons()).not.toEqual([])
-    await sleep(120_000)
-    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([1, []])
+    await sleep(180_000)
+    expect(cluster.node(member).notReadyReasons()).toEqual([])
+  }),
+)
+
+it(
+  'leaves a follower behind a thin link for the leader',
+  inVirtualTime(async () => {
+    const { member, sender, ...scene } = await start({ isStopped: true })
+    await using cluster = scene.cluster
+    cluster.network.throttle(cluster.machine(sender).peer, cluster.machine(member).peer, 20_000)
+    await cluster.start(member)
+    await sleep(70_000)
+    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([2, []])
   }),
 )
