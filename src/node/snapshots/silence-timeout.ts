@@ -1,4 +1,4 @@
-// Times out the requests for a snapshot when their sender falls silent. Once every member has been tried, a
+// Times out the requests for a snapshot when their sender falls silent. If no member is faster, a
 // chunk has no time limit of its own, because a slow link could never meet that limit.
 
 import type { Clock } from '../../runtime/clock.ts'
@@ -13,8 +13,8 @@ type SilenceTimeoutOptions = {
   readonly clock: Clock
   /** Requests for an unwanted snapshot get no more time, because a stop or a repair waits for them. */
   readonly isWanted: () => boolean
-  /** Requests also get no more time while another member is untried, because its link may be faster. */
-  readonly hasUntriedSource: () => boolean
+  /** While this is true, requests also get no more time, so that the receiver leaves a very slow sender. */
+  readonly mayFindFasterSource: () => boolean
 }
 
 /** Returns the function with which a receiver sends its requests. */
@@ -22,7 +22,7 @@ export function requestsUntilSilence({
   transport,
   clock,
   isWanted,
-  hasUntriedSource,
+  mayFindFasterSource,
 }: SilenceTimeoutOptions): SnapshotReceiverOptions['request'] {
   // A sender sends its chunks one after the other, so the bytes of any chunk count for all requests.
   let lastBytesAt = Number.NEGATIVE_INFINITY
@@ -34,7 +34,7 @@ export function requestsUntilSilence({
     const check = () => {
       const remainingMs = Math.ceil(lastBytesAt + maxSilenceMs - clock.monotonic())
       if (!isWanted()) timeout.abort(new Error('The snapshot is no longer needed.'))
-      else if (hasUntriedSource())
+      else if (mayFindFasterSource())
         timeout.abort(new Error(`The request has taken over ${maxSilenceMs / 1000} s.`))
       else if (remainingMs > 0) cancelCheck = clock.after(remainingMs, check)
       else timeout.abort(new Error(`No byte has arrived for ${maxSilenceMs / 1000} s.`))

@@ -79,8 +79,8 @@ export class SnapshotReceiver {
   #space: SnapshotSpace
   /** The members that have failed to send a chunk of their files during this fetch. */
   readonly #failedSenders = new Set<MemberId>()
-  /** The members that were asked during this fetch. */
-  readonly #triedSources = new Set<MemberId>()
+  /** How often each member was asked in vain during this fetch. */
+  readonly #failedTries = new Map<MemberId, number>()
   /** The snapshot that is being downloaded, verified or installed. */
   #currentSnapshot: Omit<SnapshotReport, 'receivedBytes'> | undefined
   #currentSnapshotBytes = 0
@@ -107,9 +107,10 @@ export class SnapshotReceiver {
     return this.#space.alarm
   }
 
-  /** Whether a member that may have the needed state has not been asked during this fetch. */
-  get hasUntriedSource(): boolean {
-    return this.#options.sources().some((peer) => !this.#triedSources.has(peer))
+  /** Whether a slow sender is worth leaving. Each member gets two tries, because a fast one may fail once. */
+  get mayFindFasterSource(): boolean {
+    const sources = this.#options.sources()
+    return sources.length > 1 && sources.some((peer) => (this.#failedTries.get(peer) ?? 0) < 2)
   }
 
   get isRunning(): boolean {
@@ -126,7 +127,7 @@ export class SnapshotReceiver {
       this.#runningFetch = undefined
       this.#space = new SnapshotSpace(this.#options)
       this.#failedSenders.clear()
-      this.#triedSources.clear()
+      this.#failedTries.clear()
     })
   }
 
@@ -146,13 +147,13 @@ export class SnapshotReceiver {
     while (this.#isSnapshotWanted()) {
       for (const source of sources()) {
         if (!this.#isSnapshotWanted()) return
-        this.#triedSources.add(source)
         try {
           if (await this.#fetchFrom(source)) break
         } catch (error) {
           logger.warn({ peer: name(source), err: error }, 'could not get a snapshot from this member')
           if (isOutOfSpace(error)) break
         }
+        this.#failedTries.set(source, (this.#failedTries.get(source) ?? 0) + 1)
       }
       if (!this.#isSnapshotWanted()) return
       if (this.alarm === undefined) await clock.sleep(retryPauseMs)

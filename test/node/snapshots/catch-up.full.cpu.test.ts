@@ -31,6 +31,7 @@ async function start({ isStopped }: { readonly isStopped: boolean }) {
     member,
     sender,
     transfers: () => messages.filter((message) => message === 'receiving a snapshot').length,
+    isInstalled: () => messages.includes('installed a snapshot'),
     cutInTransfer: async () => {
       const members = () => cluster.node(leader).cluster().members
       await eventually('a chunk', () => members().some(({ snapshot }) => snapshot?.receivedBytes))
@@ -106,8 +107,8 @@ it(
     await cluster.start(member)
     await sleep(40_000)
     expect(cluster.node(member).notReadyReasons()).not.toEqual([])
-    await sleep(180_000)
-    expect(cluster.node(member).notReadyReasons()).toEqual([])
+    await sleep(320_000)
+    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([5, []])
   }),
 )
 
@@ -120,5 +121,21 @@ it(
     await cluster.start(member)
     await sleep(70_000)
     expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([2, []])
+  }),
+)
+
+it(
+  'returns from a slow leader to a follower whose link has recovered',
+  inVirtualTime(async () => {
+    const { leader, member, sender, ...scene } = await start({ isStopped: true })
+    await using cluster = scene.cluster
+    const throttle = (id: string, bytesPerSecond: number) =>
+      cluster.network.throttle(cluster.machine(id).peer, cluster.machine(member).peer, bytesPerSecond)
+    for (const id of [leader, sender]) throttle(id, 30_000)
+    await cluster.start(member)
+    while (scene.transfers() < 2) await sleep(1000)
+    throttle(sender, 1_000_000)
+    await sleep(70_000)
+    expect([scene.transfers(), scene.isInstalled()]).toEqual([3, true])
   }),
 )

@@ -33,7 +33,7 @@ async function requestTwoChunks(isWanted = () => true) {
     transport: await join('receiver', 'sender'),
     clock: realClock,
     isWanted,
-    hasUntriedSource: () => false,
+    mayFindFasterSource: () => false,
   })
   network.throttle('sender', 'receiver', 45_000)
   const startedAt = performance.now()
