@@ -139,3 +139,19 @@ it(
     expect([scene.transfers(), scene.isInstalled()]).toEqual([3, true])
   }),
 )
+
+it(
+  'stops without waiting for the chunks of a slow sender',
+  inVirtualTime(async () => {
+    const { leader, member, sender, ...scene } = await start({ isStopped: true })
+    await using cluster = scene.cluster
+    cluster.partition([member], [sender])
+    await cluster.start(member)
+    await eventually('a transfer', () => scene.transfers() > 0)
+    cluster.network.throttle(cluster.machine(leader).peer, cluster.machine(member).peer, 20_000)
+    await sleep(70_000)
+    const stoppedAt = performance.now()
+    await cluster.stop(member)
+    expect(performance.now() - stoppedAt).toBeLessThan(12_000)
+  }),
+)
