@@ -65,6 +65,23 @@ describe('the snapshot receiver', () => {
     expect(seen.offered).toMatchObject([{ directory: 'state-2' }])
   })
 
+  it('looks for a faster source until each has failed twice, and again in the next fetch', async () => {
+    const ask = respondWith((await createSender(testStates)).sender)
+    const wasLooking: boolean[] = []
+    const { run, receiver } = await createReceiver(async (peer, request) => {
+      if (request.type === 'holdSnapshot') wasLooking.push(receiver.mayFindFasterSource)
+      return wasLooking.length < 5 ? { type: 'refused', reason: 'busy' } : ask(peer, request)
+    })
+    await run()
+    expect(wasLooking).toEqual([true, true, true, true, false])
+    expect(receiver.mayFindFasterSource).toBe(true)
+  })
+
+  it('does not look for a faster source if there is only one', async () => {
+    const { receiver } = await createReceiver(() => expect.unreachable(), { sources: () => ['b'] })
+    expect(receiver.mayFindFasterSource).toBe(false)
+  })
+
   it('never offers a snapshot that does not match the announced digest (rule 6)', async () => {
     const { sender } = await createSender(testStates)
     const ask = respondWith(sender)
