@@ -157,8 +157,14 @@ export class SnapshotReceiver {
       }
       if (!this.#isSnapshotWanted()) return
       if (this.alarm === undefined) await clock.sleep(retryPauseMs)
-      else await this.#space.waitForRoom(() => this.#isSnapshotWanted())
+      else await this.#waitForRoom()
     }
+  }
+
+  async #waitForRoom(): Promise<void> {
+    await this.#space.waitForRoom(() => this.#isSnapshotWanted())
+    // Tries that failed for lack of room say nothing about the links.
+    if (this.alarm === undefined) this.#failedTries.clear()
   }
 
   #isSnapshotWanted(): boolean {

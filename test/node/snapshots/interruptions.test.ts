@@ -26,6 +26,7 @@ type Scene = {
 /** Runs a receiver for up to an hour. A response has 100 bytes and takes a second. */
 async function play({ fileBytes = 10_000, sources = () => ['b'], fault, freeBytes, writeError }: Scene) {
   let now = 0
+  let mayFindFasterSource = false
   const result = { pins: [] as string[], alarms: new Set<string>(), isComplete: false }
   const { configuration } = bootstrapRecord
   const header = { type: 'snapshot', index: 9, term: 1, configuration, digest: '0'.repeat(32) } as const
@@ -39,6 +40,7 @@ async function play({ fileBytes = 10_000, sources = () => ['b'], fault, freeByte
         result.pins.push(`${peer} ${request.files ? 'files' : 'rows'} at ${Math.floor(now / 1000)}`)
         return request.files ? { ...header, files: [{ name: '1.values', bytes: fileBytes }] } : header
       }
+      mayFindFasterSource = receiver.mayFindFasterSource
       const response = peer === 'b' && fault?.(now)
       if (response instanceof Error) throw response
       if (!response) now += 1000
@@ -66,7 +68,12 @@ async function play({ fileBytes = 10_000, sources = () => ['b'], fault, freeByte
   receiver.start()
   await receiver.waitUntilEnded()
   expect(receiver.alarm).toBeUndefined()
-  return { ...result, downloads: seen.discarded.length, receivedBytes: receiver.receivedBytes }
+  return {
+    ...result,
+    mayFindFasterSource,
+    downloads: seen.discarded.length,
+    receivedBytes: receiver.receivedBytes,
+  }
 }
 
 describe('a snapshot whose sender falls silent', () => {
@@ -129,6 +136,11 @@ describe('a member without room for a snapshot', () => {
     const { alarms, downloads, pins } = await play({ fileBytes: 900 * MiB, freeBytes: () => 40 * MiB })
     expect([...alarms]).toEqual(['its disk has 40 MiB free, but a snapshot needs 900 MiB'])
     expect([downloads, pins.length]).toEqual([0, 16])
+  })
+
+  it('would still leave a slow sender after it has waited for room', async () => {
+    const result = await play({ sources: () => ['b', 'c'], freeBytes: (now) => (now < minutes ? 0 : 10_000) })
+    expect(result).toMatchObject({ isComplete: true, mayFindFasterSource: true })
   })
 
   it('continues as soon as the files fit', async () => {
