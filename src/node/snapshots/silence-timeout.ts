@@ -1,4 +1,4 @@
-// Times out the requests for a snapshot when their sender falls silent. If no member is faster, a
+// Times out the requests for a snapshot when their sender falls silent. Once no other member is worth a try, a
 // chunk has no time limit of its own, because a slow link could never meet that limit.
 
 import type { Clock } from '../../runtime/clock.ts'
