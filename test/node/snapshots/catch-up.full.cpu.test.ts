@@ -155,3 +155,19 @@ it(
     expect(performance.now() - stoppedAt).toBeLessThan(12_000)
   }),
 )
+
+it(
+  'needs one snapshot from a lone sender whose link takes 20 s for each chunk',
+  inVirtualTime(async () => {
+    const { leader, member, sender, ...scene } = await start({ isStopped: true })
+    await using cluster = scene.cluster
+    cluster.partition([member], [sender])
+    await cluster.start(member)
+    await eventually('a transfer', () => scene.transfers() > 0)
+    cluster.network.throttle(cluster.machine(leader).peer, cluster.machine(member).peer, 50_000)
+    await sleep(40_000)
+    expect(cluster.node(member).notReadyReasons()).not.toEqual([])
+    await sleep(120_000)
+    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([1, []])
+  }),
+)
