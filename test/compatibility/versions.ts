@@ -12,10 +12,11 @@ const commits: Readonly<Record<string, string>> = {
   '0.7.0': '9f47d6ee85827f27482552311886abb13c6ffc1c',
   '0.7.1': '1b79cd846a6cbb33662fe66dc6a517d80a77f2cc',
   '0.7.2': '8ce1707648f64d70201801320ff96ee6d7f5632f',
+  '0.7.3': '0758a89e08857c00b17d57be6d880a871394cb43',
 }
 
 /** The release whose surface and formats the tests pin. */
-export const lastRelease = '0.7.2'
+export const lastRelease = '0.7.3'
 
 /** Throws if the version was not released. */
 export function commitOf(version: string): string {

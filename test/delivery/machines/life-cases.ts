@@ -178,6 +178,7 @@ export const lifeCases = {
   'from-0.7.0': () => upgradeDeployed('0.7.0'),
   'from-0.7.1': () => upgradeDeployed('0.7.1'),
   'from-0.7.2': () => upgradeDeployed('0.7.2'),
+  'from-0.7.3': () => upgradeDeployed('0.7.3'),
   'by-hand': byHand,
   arm64,
 }
