@@ -5,7 +5,7 @@ import { finished } from 'node:stream/promises'
 import { CsvError, Parser } from 'csv-parse'
 
 import { maxExportLineBytes } from '../../store/model/bounds.ts'
-import { encodingError, type ImportRow, parseExpiry, rowError, textType } from './rows.ts'
+import { encodingError, type ImportLosses, type ImportRow, parseExpiry, rowError, textType } from './rows.ts'
 
 /** The allowed column titles, which are matched case-insensitively. */
 const allowedColumns = ['key', 'value', 'contentType', 'ttl', 'expires'] as const
@@ -20,22 +20,32 @@ type CsvDialect = {
   readonly delimiter: string
   /** Whether the first line declares the delimiter, like Excel's `sep=;`. */
   readonly hasDelimiterDeclaration: boolean
+  /** The title or notes above the header. The parser never gets them, because they need not be valid CSV. */
+  readonly skipped: { readonly bytes: number; readonly lines: number }
   /** Whether a lone carriage return ends a line. Otherwise it counts as data. */
   readonly endsLinesWithCr: boolean
 }
 
 type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
 
+const maxRowsAboveHeader = 10
+/** A row with its line end. A quoted cell may span lines. */
+const rowPattern = /(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\r\n])*(?:\r\n?|\n|$)/gmy
+
 /**
- * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `leadingText` is the beginning
- * of the same file, from which the delimiter and the line ends are detected.
+ * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `firstBytes` is the beginning
+ * of the same file, in which the header, the delimiter and the line ends are detected.
  */
 export async function* csvRows(
   chunks: AsyncIterable<Buffer>,
-  leadingText: string,
+  firstBytes: Buffer,
+  losses: ImportLosses,
   ignoredTitles: readonly string[] = [],
 ): AsyncGenerator<readonly ImportRow[]> {
-  const dialect = detectDialect(leadingText)
+  const dialect = detectDialect(firstBytes)
+  const { lines } = dialect.skipped
+  if (lines > 0)
+    losses.warnings.push(`Skipped ${lines > 1 ? `lines 1 to ${lines}` : 'line 1'} above the header.`)
   let header: CsvHeader | undefined
   for await (const records of csvRecords(chunks, dialect)) {
     const rows: ImportRow[] = []
@@ -48,18 +58,35 @@ export async function* csvRows(
   }
 }
 
-function detectDialect(leadingText: string): CsvDialect {
-  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(leadingText)?.[1]
+function detectDialect(firstBytes: Buffer): CsvDialect {
+  // Latin1 has one character for each byte, so the length of a row is its size in bytes.
+  const rows = firstBytes.toString('latin1').match(rowPattern) ?? []
+  const texts = rows.slice(0, maxRowsAboveHeader + 1).map((row) => Buffer.from(row, 'latin1').toString())
+  const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(texts[0] ?? '')?.[1]
+  const headerIndex = texts.findIndex((text) => isHeader(text, declaredDelimiter ?? ',;\t|'))
+  const above = texts.slice(declaredDelimiter === undefined ? 0 : 1, Math.max(0, headerIndex)).join('')
+  const title = /[^\s,;|"]/.test(above.replaceAll(declaredDelimiter ?? ',', ''))
+    ? rows.slice(0, headerIndex).join('')
+    : ''
+  const leadingText = firstBytes.toString('utf8', title.length)
   return {
     delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(leadingText.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
     hasDelimiterDeclaration: declaredDelimiter !== undefined,
+    skipped: { bytes: title.length, lines: title.match(/\r\n?|\n/g)?.length ?? 0 },
     endsLinesWithCr: /^[^\r\n]*\r(?!\n)/.test(leadingText),
   }
 }
 
+function isHeader(row: string, delimiters: string): boolean {
+  return [...delimiters].some((delimiter) => {
+    const titles = row.split(delimiter).map((title) => title.replaceAll('"', '').trim().toLowerCase())
+    return titles.includes('key') && titles.includes('value')
+  })
+}
+
 async function* csvRecords(
   chunks: AsyncIterable<Buffer>,
-  { delimiter, endsLinesWithCr }: CsvDialect,
+  { delimiter, skipped, endsLinesWithCr }: CsvDialect,
 ): AsyncGenerator<readonly CsvRecord[]> {
   const parsedRecords: (readonly string[])[] = []
   const parser = new Parser({
@@ -77,7 +104,8 @@ async function* csvRecords(
   const parseFailure = finished(parser.resume()).catch((error: unknown) => error)
   // This module counts lines itself, because the parser counts a CRLF within quotes as two lines.
   const lineEndPattern = endsLinesWithCr ? /\r\n?|\n/g : /\n/g
-  let line = 1
+  let line = 1 + skipped.lines
+  let offset = 0
   const takeRecords = (): readonly CsvRecord[] =>
     parsedRecords.splice(0).map((cells) => {
       const record = { line, cells: cells.map((cell) => decodeCell(cell, line)) }
@@ -85,7 +113,9 @@ async function* csvRecords(
       return record
     })
   for await (const chunk of chunks) {
-    if (await new Promise((resolve) => parser.write(chunk, resolve))) break
+    const csvBytes = chunk.subarray(Math.max(0, skipped.bytes - offset))
+    offset += chunk.length
+    if (await new Promise((resolve) => parser.write(csvBytes, resolve))) break
     yield takeRecords()
   }
   parser.end()
@@ -122,7 +152,7 @@ function readHeader({ cells, line }: CsvRecord, ignoredTitles: readonly string[]
   if (!header.includes('key') || !header.includes('value'))
     throw rowError(
       `line ${line}`,
-      'must be JSON, or a CSV header with the columns key and value: remove any title or comment above the data',
+      `must be JSON, or a CSV header with the columns key and value, below at most ${maxRowsAboveHeader} lines of titles or notes`,
     )
   const unknownOrRepeatedTitle = cells.find(
     (title, columnIndex) =>
