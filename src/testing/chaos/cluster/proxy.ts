@@ -1,5 +1,5 @@
 // A TCP proxy for the network between the nodes. Every connection from one node to another passes through the
-// proxy, which can cut, delay and throttle it.
+// proxy, which can cut, delay, throttle and kill it.
 //
 // Each node has one address for all its peers, as in a real deployment. The proxy identifies the connecting
 // node by the first line of the connection, which `node-preload.ts` sends. So each direction between two
@@ -40,6 +40,12 @@ export type ProxiedNode = {
   readonly proxyPort: number
   /** The port on which the node itself listens. */
   readonly nodePort: number
+}
+
+/** A connection that the proxy has killed. */
+export type DeadConnection = {
+  /** The nodes that have not closed their end yet. */
+  readonly holders: readonly string[]
 }
 
 /**
@@ -92,6 +98,17 @@ export class ProxyMesh implements AsyncDisposable {
     this.#link(from, to).state = mode
     if (mode === 'held') return
     for (const connection of this.#connections) if (connection.connects(from, to)) connection.destroy()
+  }
+
+  /**
+   * Kills the open connections between two nodes, as a firewall does that forgets them. Nothing arrives on them
+   * any more, not even a close, and `heal` does not change that. Only the node `resetAt` gets a reset. New
+   * connections work.
+   */
+  killConnections(between: readonly [string, string], resetAt?: string): readonly DeadConnection[] {
+    const connections = [...this.#connections].filter((one) => one.connects(...between) && one.isAlive)
+    for (const connection of connections) connection.kill(resetAt)
+    return connections
   }
 
   setLinkQuality(from: string, to: string, quality: LinkQuality): void {
@@ -216,6 +233,7 @@ class ProxiedConnection {
   readonly #onClosed: () => void
   #pipes: readonly OneWayPipe[] | undefined
   #targetSocket: Socket | undefined
+  #isKilled = false
 
   constructor(
     endpoints: {
@@ -242,6 +260,21 @@ class ProxiedConnection {
     return this.#nodeIds.includes(one) && this.#nodeIds.includes(other)
   }
 
+  /** Whether both nodes have this connection open, and it was not killed. */
+  get isAlive(): boolean {
+    return this.#pipes !== undefined && !this.#isKilled && this.holders.length === 2
+  }
+
+  get holders(): readonly string[] {
+    return this.#nodeIds.filter((id) => this.#socketOf(id)?.readable === true)
+  }
+
+  kill(resetAt: string | undefined): void {
+    this.#isKilled = true
+    for (const pipe of this.#pipes ?? []) pipe.dropEverything()
+    if (resetAt !== undefined) this.#socketOf(resetAt)?.resetAndDestroy()
+  }
+
   /** Applies the current state of the links to this connection. Call it whenever a link has changed. */
   applyLinkStates(): void {
     // Connect to the target node only once both directions are open, as a TCP handshake would.
@@ -254,6 +287,10 @@ class ProxiedConnection {
     this.#callerSocket.resetAndDestroy()
     this.#targetSocket?.resetAndDestroy()
     this.#onClosed()
+  }
+
+  #socketOf(id: string): Socket | undefined {
+    return id === this.#nodeIds[0] ? this.#callerSocket : this.#targetSocket
   }
 
   #connect(): void {
@@ -301,6 +338,7 @@ class OneWayPipe {
     this.#destinationSocket = to
     this.#link = link
     from.on('data', (bytes: Buffer) => {
+      if (this.#isDone) return
       // Never let a chunk arrive before the previous chunk, because TCP keeps the bytes in order despite
       // jitter.
       this.#lastArrivalTime = Math.max(this.#lastArrivalTime, link.drawArrivalTime(performance.now()))
@@ -315,6 +353,12 @@ class OneWayPipe {
       this.#onSourceEnd(failed || this.#sourceEnd === 'none' ? 'reset' : 'ended'),
     )
     to.on('drain', () => this.sendDueBytes())
+  }
+
+  /** Forwards nothing any more. The pipe keeps reading, because it would otherwise not notice the sender's close. */
+  dropEverything(): void {
+    this.#isDone = true
+    this.#sourceSocket.resume()
   }
 
   /** Sends the bytes that are due now, and sets a timer for the rest. */

@@ -1,8 +1,10 @@
-// The network faults of a chaos run: symmetric, one-way and bridged partitions, as well as latency, jitter
-// and low bandwidth.
+// The network faults of a chaos run: symmetric, one-way and bridged partitions, dead connections, as well as
+// latency, jitter and low bandwidth.
 
+import { eventually } from '../../eventually.ts'
+import { nodePollIntervalMs } from '../cluster/local-nodes.ts'
 import type { LinkQuality } from '../cluster/proxy.ts'
-import type { Fault, FaultTargets, InjectedFault } from './fault.ts'
+import { type Fault, type FaultTargets, type InjectedFault, nothingToHeal } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
@@ -10,6 +12,9 @@ const faultDefaults = {
   mustRunAlone: false,
   staysAvailable: true,
 } as const
+
+/** How long two nodes may take to open a connection, or to close a dead one, in seconds. */
+const connectionSeconds = 20
 
 export const networkFaults: readonly Fault[] = [
   {
@@ -65,6 +70,35 @@ export const networkFaults: readonly Fault[] = [
         targets.nodeOrder,
         `cut ${firstHalf.join(', ')} off from ${secondHalf.join(', ')}; ${bridge} reaches both sides`,
       )
+    },
+  },
+  {
+    ...faultDefaults,
+    name: 'dead-connection',
+    description: 'a connection between two nodes dies, silently or with a reset at one end; new ones work',
+    begin: async ({ cluster, random, victim, nodeOrder }) => {
+      const nodes = [victim, nodeOrder[1] ?? victim] as const
+      const names = nodes.join(' and ')
+      const resetAt = random.happens(1 / 3) ? undefined : random.pick(nodes)
+      const kill = () => {
+        const connections = cluster.mesh.killConnections(nodes, resetAt)
+        return connections.length > 0 ? connections : undefined
+      }
+      // Two followers may both serve before they have connected to each other.
+      const dead = await eventually(`${names} to connect`, kill, connectionSeconds, nodePollIntervalMs)
+      const holders = () => [...new Set(dead.flatMap((connection) => connection.holders))]
+      return {
+        description: `the connection between ${names} died; ${resetAt ?? 'neither'} got a reset`,
+        nodes,
+        waitForReaction: () =>
+          eventually(
+            () => `${holders().join(' and ')} to close the dead connection`,
+            () => holders().length === 0,
+            connectionSeconds,
+            nodePollIntervalMs,
+          ),
+        heal: nothingToHeal,
+      }
     },
   },
   {

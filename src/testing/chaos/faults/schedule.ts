@@ -32,6 +32,7 @@ const quickFaults = new Set([
   'clock',
   'one-way',
   'bridge',
+  'dead-connection',
   'latency',
   'jitter',
   'trickle',

@@ -176,6 +176,44 @@ describe('the proxies between nodes', () => {
     await hears(listener(0), 'xz')
   })
 
+  it('a killed connection carries neither bytes nor a close, also after healing, while new connections work', async () => {
+    const caller = call(0, 1)
+    const other = call(2, 1)
+    for (const socket of [caller, other]) socket.write('x')
+    await hears(listener(1), 'xx')
+    const dead = mesh.killConnections(['b', 'a'])
+    mesh.heal()
+    expect(dead.map(({ holders }) => holders)).toEqual([['a', 'b']])
+    expect(mesh.killConnections(['a', 'b'])).toEqual([])
+    for (const socket of listener(1).sockets) socket.write('back')
+    // More than the proxy buffers, so that the close lies behind bytes that nobody takes.
+    caller.end('lost'.repeat(2 ** 18))
+    await eventually('a to close its end', () => dead[0]?.holders.join() === 'b', 5)
+    await hears(other, 'back')
+    call(0, 1).write('new')
+    await hears(listener(1), 'xxnew')
+    expect([caller.heard, caller.ended, listener(1).ended, listener(1).failed]).toEqual(['', false, 0, 0])
+  })
+
+  it.each([
+    { resetAt: 'a', holder: 'b' },
+    { resetAt: 'b', holder: 'a' },
+  ])(
+    'a connection that is killed with a reset at $resetAt stays open at $holder',
+    async ({ resetAt, holder }) => {
+      const caller = call(0, 1)
+      caller.write('x')
+      await hears(listener(1), 'x')
+      const [dead] = mesh.killConnections(['a', 'b'], resetAt)
+      const resetNodes = () => [caller.ended ? 'a' : '', listener(1).failed > 0 ? 'b' : ''].join('')
+      await eventually('the reset to arrive', () => resetNodes() !== '', 5)
+      mesh.heal()
+      call(0, 1).write('new')
+      await hears(listener(1), 'xnew')
+      expect([resetNodes(), dead?.holders]).toEqual([resetAt, [holder]])
+    },
+  )
+
   it('the proxies add latency to a link, and keep the bytes in order despite jitter', async () => {
     mesh.setLinkQuality('a', 'b', { ...perfectLink, latencyMs: 60, jitterMs: 40 })
     const caller = call(0, 1)
