@@ -32,7 +32,7 @@ export const usage = (groups: readonly Group[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
   --headline         the loads of the report's first table, in five rounds: about 11 minutes with a baseline
-  --published        the loads of the README and docs/performance.md: about 20 minutes
+  --published        the loads of the README and docs/performance.md, except failover: about 20 minutes
   --only A,B         these groups alone
   --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick and published: 3)
@@ -58,7 +58,7 @@ const presets = {
   },
   published: {
     only: [
-      ...['watch-delay', 'http', 'peers', 'redis', 'failover', 'catch-up', 'million', 'size'],
+      ...['watch-delay', 'http', 'peers', 'redis', 'catch-up', 'million', 'size'],
       ...['start', 'values', 'worst-case'],
     ],
     rounds: 3,

@@ -1,28 +1,26 @@
-// `npm run bench:publish -- PROGRAMS.json LOADS.json` writes every table of measured figures into README.md and
-// docs/performance.md. The first file is from `npm run bench:programs`, and the second from
-// `npm run bench -- --published`.
+// `npm run bench:publish -- PROGRAMS.json LOADS.json FAILOVER.json` writes every table of measured figures into
+// README.md and docs/performance.md. The files are from `npm run bench:programs`, `npm run bench -- --published` and
+// `npm run bench -- --only failover`.
 
 import { execFileSync } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { notMeasured, publishedSections, withSection } from './report/published.ts'
+import { type LoadsResult, notMeasured, publishedSections, withSection } from './report/published.ts'
 
 const root = join(import.meta.dirname, '..')
-const [programsPath, loadsPath] = process.argv.slice(2)
-if (!programsPath?.endsWith('-programs.json') || loadsPath === undefined) {
-  console.error('Usage: npm run bench:publish -- bench/results/DATE-programs.json bench/results/DATE.json')
+const [programsPath, loadsPath, failoverPath] = process.argv.slice(2)
+if (!programsPath?.endsWith('-programs.json') || loadsPath === undefined || failoverPath === undefined) {
+  console.error(
+    'Usage: npm run bench:publish -- DATE-programs.json LOADS.json FAILOVER.json, from bench/results',
+  )
   process.exit(2)
 }
 const programs = JSON.parse(await readFile(programsPath, 'utf8'))
-const loads = JSON.parse(await readFile(loadsPath, 'utf8'))
+const loads = await readLoads(loadsPath)
+const failover = await readLoads(failoverPath)
 const pages = publishedSections(
   { name: basename(programsPath, '.json'), facts: programs.facts, samples: programs.samples },
-  {
-    name: basename(loadsPath, '.json'),
-    facts: Object.fromEntries(loads.circumstances.facts),
-    notes: loads.notes,
-    samples: loads.samples,
-  },
+  { loads, failover },
 )
 for (const [path, sections] of Object.entries(pages)) {
   let page = await readFile(join(root, path), 'utf8')
@@ -37,4 +35,9 @@ for (const [path, sections] of Object.entries(pages)) {
 execFileSync(join(root, 'node_modules/.bin/biome'), ['format', '--write', ...Object.keys(pages)], {
   cwd: root,
 })
-for (const note of loads.notes) console.log(`The run notes: ${note}`)
+for (const note of [...loads.notes, ...failover.notes]) console.log(`A run notes: ${note}`)
+
+async function readLoads(path: string): Promise<LoadsResult> {
+  const { circumstances, notes, samples } = JSON.parse(await readFile(path, 'utf8'))
+  return { name: basename(path, '.json'), facts: Object.fromEntries(circumstances.facts), notes, samples }
+}

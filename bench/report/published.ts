@@ -1,4 +1,4 @@
-// The tables of README.md and docs/performance.md, made from the results of the two benchmarks.
+// The tables of README.md and docs/performance.md, made from the results of the benchmarks.
 
 import type { Sample as ProgramSample } from '../programs/table.ts'
 import { type Spread, spreadOf } from '../statistics.ts'
@@ -11,7 +11,10 @@ type Result<S> = {
   readonly samples: readonly S[]
 }
 
-type LoadsResult = Result<Sample> & { readonly notes: readonly string[] }
+export type LoadsResult = Result<Sample> & { readonly notes: readonly string[] }
+
+/** Failovers have a run of their own, because their many trials take long. */
+type LoadsResults = { readonly loads: LoadsResult; readonly failover: LoadsResult }
 
 /** Stands in a cell whose measurement is missing or has failed. */
 export const notMeasured = '**not measured**'
@@ -82,6 +85,12 @@ const watchLoads: readonly Load[] = [
 const failovers: readonly Load[] = [
   ['Write again after the leader is killed', 'failover', 'the leader killed (SIGKILL)', 'milliseconds'],
   ['Write again after the leader freezes', 'failover', 'the leader hung (SIGSTOP)', 'milliseconds'],
+  [
+    'A `set` of the SDK while the leader freezes',
+    'failover',
+    'the leader hung (SIGSTOP), a set of the SDK',
+    'milliseconds',
+  ],
 ]
 
 const starts: readonly Load[] = [
@@ -140,22 +149,28 @@ type Row = {
 /** The generated text of each page, by the name of its section. */
 export function publishedSections(
   programs: Result<ProgramSample>,
-  loads: LoadsResult,
+  { loads, failover }: LoadsResults,
 ): Record<string, Record<string, string>> {
   const measured = summarize(loads.samples)
   const loadRows = (list: readonly Load[]): Row[] => list.map((load) => loadRow(measured, load))
   const programRows = (names: readonly ProgramName[], roundTripMs: number): Row[] =>
     names.map((name) => programRow(programs.samples, name, roundTripMs))
+  const failoverRows = failovers.map((load) => loadRow(summarize(failover.samples), load))
+  const version = `Trivet ${loads.facts['Trivet']}`
+  const failoverVersion = `Trivet ${failover.facts['Trivet']}`
+  const tableOf = (rows: readonly Row[], options: TableOptions = {}) =>
+    comparisonTable(rows, { version, ...options })
   const allPrograms = Object.keys(tasks) as ProgramName[]
   const summary = [
     ...programRows(['caller-at-leader', 'many-callers', 'bulk-load', 'listing'], 2),
-    ...loadRows([...failovers, idleMemory]),
+    ...failoverRows,
+    ...loadRows([idleMemory]),
   ]
   const summaryTable = comparisonTable(summary, { withRange: false })
   const summaryMethod = [
     `Three nodes of each system share one machine (${loads.facts['processor']}), with fsync on.`,
     'For the first four rows, the benchmark imitates a network: it adds 2 ms to each round trip between nodes.',
-    `The other rows have no added delay. Each figure is the median of several runs of Trivet ${loads.facts['Trivet']}.`,
+    `The other rows have no added delay. Each figure is the median of several runs of ${version}${failoverVersion === version ? '' : `, or of ${failoverVersion} for the lost leader`}.`,
     ...(summaryTable.includes('inconclusive')
       ? ['_Inconclusive_ means that the runs varied so much that the results of the two systems overlap.']
       : []),
@@ -163,16 +178,17 @@ export function publishedSections(
   return {
     'README.md': { speed: `${summaryTable}\n\n${summaryMethod}` },
     'docs/performance.md': {
-      near: comparisonTable(programRows(allPrograms, 2), { title: 'round trip of 2 ms' }),
-      far: comparisonTable(programRows(allPrograms, 20), { title: 'round trip of 20 ms' }),
-      sdk: comparisonTable(loadRows(sdkLoads), { title: 'calls a second', others: ['etcd', 'NATS'] }),
-      http: comparisonTable(loadRows(httpLoads), { title: 'requests a second' }),
-      redis: comparisonTable(loadRows(redisLoads), { title: 'commands a second', others: ['redis-server'] }),
-      watch: comparisonTable(loadRows(watchLoads), { title: 'from a write to its event' }),
-      recovery: comparisonTable(loadRows([...failovers, ...starts])),
-      resources: comparisonTable(loadRows(resources), { title: 'for each node' }),
-      'large-requests': largeRequestTable(measured),
-      method: methodTable(programs, loads),
+      near: tableOf(programRows(allPrograms, 2), { title: 'round trip of 2 ms' }),
+      far: tableOf(programRows(allPrograms, 20), { title: 'round trip of 20 ms' }),
+      sdk: tableOf(loadRows(sdkLoads), { title: 'calls a second', others: ['etcd', 'NATS'] }),
+      http: tableOf(loadRows(httpLoads), { title: 'requests a second' }),
+      redis: tableOf(loadRows(redisLoads), { title: 'commands a second', others: ['redis-server'] }),
+      watch: tableOf(loadRows(watchLoads), { title: 'from a write to its event' }),
+      failover: tableOf(failoverRows, { version: failoverVersion }),
+      recovery: tableOf(loadRows(starts)),
+      resources: tableOf(loadRows(resources), { title: 'for each node' }),
+      'large-requests': largeRequestTable(measured, version),
+      method: methodTable(programs, { loads, failover }),
     },
   }
 }
@@ -197,6 +213,8 @@ function programRow(samples: readonly ProgramSample[], name: ProgramName, roundT
 
 type TableOptions = {
   readonly title?: string
+  /** The heading of Trivet's column. */
+  readonly version?: string
   /** The last column compares Trivet with the first of these systems. */
   readonly others?: readonly [string, ...string[]]
   readonly withRange?: boolean
@@ -204,7 +222,7 @@ type TableOptions = {
 
 function comparisonTable(
   rows: readonly Row[],
-  { title = '', others = ['etcd'], withRange = true }: TableOptions = {},
+  { title = '', version = 'Trivet', others = ['etcd'], withRange = true }: TableOptions = {},
 ): string {
   const lines = rows.map(({ label, figure, of }) => {
     const cell = (spread: Spread | undefined): string => {
@@ -224,7 +242,7 @@ function comparisonTable(
     ]
   })
   const rule = ['---', '---:', ...others.map(() => '---:'), '---']
-  return table([[title, 'Trivet', ...others, `Trivet against ${others[0]}`], rule, ...lines])
+  return table([[title, version, ...others, `Trivet against ${others[0]}`], rule, ...lines])
 }
 
 /**
@@ -244,15 +262,23 @@ export function compare(
   return lead > 1 / 1.1 ? 'tie' : `**${times(1 / lead)} ${isSize ? 'more' : 'slower'}**`
 }
 
-function largeRequestTable(measured: readonly Measured[]): string {
+function largeRequestTable(measured: readonly Measured[], version: string): string {
   const lines = Object.entries(largeRequests).map(([scenario, label]) => {
     const wait = find(measured, { group: 'worst-case', scenario, system: 'Trivet', figure: 'wait' })
     return [label, wait === undefined ? notMeasured : `${format(wait.median)} ms`]
   })
-  return table([['request at its limit', 'slowest write in another store'], ['---', '---:'], ...lines])
+  return table([
+    ['request at its limit', `slowest write in another store, ${version}`],
+    ['---', '---:'],
+    ...lines,
+  ])
 }
 
-function methodTable(programs: Result<ProgramSample>, { name, facts, notes }: LoadsResult): string {
+function methodTable(programs: Result<ProgramSample>, { loads, failover }: LoadsResults): string {
+  const { name, facts, notes } = loads
+  const trials = failover.samples.filter(
+    ({ scenario, system }) => scenario.endsWith('(SIGSTOP)') && system === 'Trivet',
+  ).length
   const nats = notes.map((note) => /^NATS is ([^,]+)/.exec(note)?.[1]).find(Boolean)
   const versions = [
     `Trivet ${facts['Trivet']} on Node ${facts['Node']}`,
@@ -261,12 +287,16 @@ function methodTable(programs: Result<ProgramSample>, { name, facts, notes }: Lo
   ]
   const report = (file: string): string => `[full report](../bench/results/${file}.md)`
   return table([
-    ['what', 'in this run'],
+    ['what', 'in these runs'],
     ['---', '---'],
     ['machine', `${facts['processor']}, ${facts['memory']} of memory`],
     ['system', `${facts['system']}`],
     ['versions', versions.join(', ')],
     ['ordinary programs', `${programs.facts['rounds']?.split(',')[0]} rounds (${report(programs.name)})`],
+    [
+      'failover',
+      `${trials} trials of Trivet ${failover.facts['Trivet']} on ${failover.facts['processor']} (${report(failover.name)})`,
+    ],
     ['other loads', `at least ${facts['rounds']?.split(' ')[0]} rounds, unless noted (${report(name)})`],
   ])
 }

@@ -13,6 +13,8 @@ const everyMs = 10
 /** The timeout of one write. It does not add to the measured time, because other writes are in flight. */
 const maxWaitMs = 1000
 const longestMs = 60_000
+/** Election timeouts are random, so the median of a few trials is noise. */
+const fullTrials = 30
 
 /** Returns the milliseconds from `strike` until one of these nodes acknowledges a later write. */
 async function untilNextWrite(cluster: Cluster, ids: readonly string[], strike: () => void): Promise<number> {
@@ -69,13 +71,34 @@ export async function strikeLeader(
   bench.record({ group, scenario, system: cluster.engine.name, figures: { milliseconds } })
 }
 
+/** Measures one `set` of a program whose leader has just frozen. The SDK sends its writes to the leader. */
+async function freezeLeaderOfSdk(bench: Bench, cluster: Cluster): Promise<void> {
+  await whole(cluster)
+  const target = cluster.layout.client(cluster.urls)
+  if (target.type !== 'trivet') return
+  const sdk: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
+  await using client = sdk.connect({ endpoints: [...target.endpoints], token: target.token })
+  const write = () => client.store('default').set(keyName(0), Buffer.alloc(256, 1))
+  // The client learns from its first calls where the leader is.
+  for (let count = 0; count < 20; count++) await write()
+  const leader = await cluster.leader()
+  cluster.signal(leader, 'SIGSTOP')
+  const struck = performance.now()
+  await write().finally(() => cluster.signal(leader, 'SIGCONT'))
+  const figures = { milliseconds: performance.now() - struck }
+  const scenario = 'the leader hung (SIGSTOP), a set of the SDK'
+  bench.record({ group: 'failover', scenario, system: cluster.engine.name, figures })
+}
+
 export const failover: Group = {
   name: 'failover',
   title: 'From the loss of the leader to the next acknowledged write',
   runShared: async (bench, clusters) => {
-    const [kills, hangs] = bench.quick ? [bench.rounds, 0] : [4 * bench.rounds, bench.rounds]
+    const [kills, hangs] = bench.quick ? [bench.rounds, 0] : [fullTrials, fullTrials]
     await runInterleaved(clusters, kills, (cluster) => strikeLeader(bench, cluster, 'SIGKILL'))
     await runInterleaved(clusters, hangs, (cluster) => strikeLeader(bench, cluster, 'SIGSTOP'))
+    const trivets = clusters.filter(({ engine }) => engine.isTrivet)
+    await runInterleaved(trivets, hangs, (cluster) => freezeLeaderOfSdk(bench, cluster))
     for (const cluster of clusters) await whole(cluster)
   },
 }

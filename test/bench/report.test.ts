@@ -122,9 +122,31 @@ describe('the published tables', () => {
       { ...run, program: 'bulk-load', round: 1, error: 'timeout' },
     ]
     const result = { name: 'run', facts: {}, notes: [] }
-    const pages = publishedSections({ ...result, samples: runs }, { ...result, samples })
+    const loads = { ...result, samples }
+    const pages = publishedSections({ ...result, samples: runs }, { loads, failover: loads })
     expect(pages['README.md']?.['speed']).toContain('| 100 ms | 25 ms | **4.0 × slower** |')
     expect(pages['README.md']?.['speed']).toContain(`| Load 4 keys | ${notMeasured} |`)
+  })
+
+  it('the published failovers come from their own run, and each table names the version of its run', () => {
+    const runOf = (version: string, milliseconds: number) => ({
+      name: version,
+      facts: { Trivet: version },
+      notes: [],
+      samples: [
+        {
+          group: 'failover',
+          scenario: 'the leader hung (SIGSTOP)',
+          system: 'Trivet',
+          figures: { milliseconds },
+        },
+      ],
+    })
+    const loads = runOf('1.0.0', 111)
+    const pages = publishedSections({ ...loads, samples: [] }, { loads, failover: runOf('2.0.0', 222) })
+    const { failover, method: _, ...others } = pages['docs/performance.md'] ?? {}
+    expect(failover).toMatch(/Trivet 2\.0\.0.*leader freezes \| 222 ms/s)
+    for (const table of Object.values(others)) expect(table).toContain('Trivet 1.0.0')
   })
 
   it('publishing benchmark results replaces the table between two marker comments of a Markdown page', () => {
