@@ -1,5 +1,5 @@
 // Learns how many bytes a batch may have. No call of a batch ends before its last byte has arrived, so a batch
-// takes along only what the link carries in a short time, and what a proxy accepts.
+// includes only what the link carries in a short time, and what a proxy accepts.
 
 import { maxBatchWork } from '../model/work.ts'
 import type { HttpResponse } from './retry-rules.ts'
@@ -7,7 +7,7 @@ import type { HttpResponse } from './retry-rules.ts'
 const initialBytes = 128 * 1024
 /** Even the smallest full batch must be large enough to be measured, or the size could not grow again. */
 const minBytes = 64 * 1024
-/** A request up to this size measures the distance. */
+/** A request up to this size measures the round-trip time. */
 const maxSmallRequestBytes = 1024
 /** A request from this size on measures the bandwidth. */
 const minLargeRequestBytes = 16 * 1024
@@ -28,14 +28,14 @@ export class BatchSize {
     this.#uploadMs = Math.min(maxUploadMs, callTimeoutMs / 5)
   }
 
-  /** The size up to which a batch takes along queued writes. */
+  /** The size up to which a batch includes queued writes. */
   get maxBytes(): number {
     return Math.min(this.#linkBytes, this.#acceptedBytes)
   }
 
   /**
    * Called when a batch leaves writes in the queue. A client without a session may have sent no small request, and
-   * would then take its distance for a slow link. Never rejects.
+   * would then mistake a long round-trip time for a slow link. Never rejects.
    */
   async measureDistance(endpoint: string, batchBytes: number): Promise<void> {
     if (this.#hasProbed || this.#lowestRoundTripMs !== undefined || batchBytes < minLargeRequestBytes) return
@@ -55,7 +55,7 @@ export class BatchSize {
     if (response === undefined && durationMs > this.#uploadMs)
       this.#linkBytes = Math.min(this.#linkBytes, initialBytes)
     else if (response !== undefined && response.status < 300) {
-      // The distance and the commit do not count, because smaller batches would only pay for them more often.
+      // The round trip and the commit do not count, because smaller batches would only pay for them more often.
       const networkMs = durationMs - nodeMsOf(response)
       const uploadMs = Math.max(1, networkMs - (this.#lowestRoundTripMs ?? networkMs / 2))
       this.#linkBytes = Math.max(minBytes, (bytes * this.#uploadMs) / uploadMs)
