@@ -120,7 +120,7 @@ export async function createMissingFiles(
   if (hasClusterFile) {
     if (existingSecret !== undefined) return existingSecret
     throw new Error(
-      `${tokenPath} is missing, and with it the only copy of the admin's secret of this cluster: put it back, or choose another --data.`,
+      `${tokenPath} is missing, and with it the only copy of the admin's secret of this cluster: put it back, or choose another --data. Without a token, "trivet backup FILE --data ${plan.nodes[0]?.data}" can still save the keys of that node.`,
     )
   }
   const secret = existingSecret ?? newSecret()

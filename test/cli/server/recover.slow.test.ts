@@ -138,7 +138,7 @@ describe('trivet recover', () => {
     expect(await refusalOf(join(empty, 'gone'))).toMatch(/^There is no directory .*gone\.$/m)
     expect(await refusalOf(empty)).toMatch(/^There is no peer key in/)
     await loadPeerKey(empty)
-    expect(await refusalOf(empty)).toMatch(/^There is nothing to recover in .*neither a log nor a state/)
+    expect(await refusalOf(empty)).toMatch(/holds neither a log nor a state\. Name the data directory of one/)
     expect(await readdir(empty)).toEqual(['peer.key'])
 
     expect((await trivet(['recover'])).status).toBe(2)

@@ -253,7 +253,7 @@ describe('a recovery', () => {
   it('refuses a recovery from an empty directory, a removed member, or a corrupt state with a compacted log', async () => {
     const empty = new StoppedMember()
     await empty.disk.makeDirectory('/data')
-    await expect(inspectStoppedNode(empty.asRecovery)).rejects.toThrow('it holds neither a log nor a state')
+    await expect(inspectStoppedNode(empty.asRecovery)).rejects.toThrow('holds neither a log nor a state')
     expect(await empty.disk.list('/data')).toEqual([])
 
     const removed = await createStoppedMember({ members: ['n2', 'n3'] })

@@ -45,6 +45,8 @@ export class CpuWaitMeter implements Disposable {
 
 export function describeCpuWait({ cpuWaitShare, nodeWaitRatio }: CpuWait): string {
   const nodes =
-    nodeWaitRatio === undefined ? '' : `, and the nodes ${nodeWaitRatio.toFixed(1)} times as long as they ran`
+    nodeWaitRatio === undefined
+      ? ''
+      : `, and the nodes waited ${nodeWaitRatio.toFixed(1)} times as long as they ran`
   return `the clients waited for a processor ${Math.round(100 * cpuWaitShare)} % of the time${nodes}`
 }
