@@ -2,13 +2,13 @@
 // rotation, and with object storage.
 
 import assert from 'node:assert/strict'
-import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect } from '../../../src/sdk/index.ts'
 import { run, say, until, words } from './commands.ts'
 import type { Installation } from './installation.ts'
-import { chart, releases } from './places.ts'
+import { chart, releases, root } from './places.ts'
 import { assignedId, assignUserIds, startStorage } from './platform.ts'
 
 /**
@@ -141,32 +141,52 @@ export async function storage(trivet: Installation): Promise<void> {
   assert.match(kept, /^(.*Z\.backup\n){2}$/)
   say(kept)
 
-  const lostAdmin = await trivet.secret('admin')
-  await trivet.helm`uninstall trivet`
-  await trivet.untilNoPods()
-  await trivet.kubectl`delete jobs,pvc --all`
-  await trivet.kubectl`delete secret trivet`
-  await trivet.install(...values, 'restore.remote=s3:backups/trivet')
-  await load.expectKept(load.acknowledged)
-  await until('the registration', async () => assert(await store.exists(registration.key)))
-  assert.deepEqual(new Uint8Array((await store.get('large/11')) ?? []), new Uint8Array(1024 * 1024).fill(11))
-  say('the service has registered again by itself')
-  await trivet.backUp('afterwards')
-  await endAdminSecrets(trivet, lostAdmin)
+  // The first restore renames the new admin token, so the second loses a token that is not named `admin`.
+  for (const lostName of ['admin', 'admin-2']) {
+    const lostAdmin = await trivet.secret('admin')
+    await trivet.helm`uninstall trivet`
+    await trivet.untilNoPods()
+    await trivet.kubectl`delete jobs,pvc --all`
+    await trivet.kubectl`delete secret trivet`
+    await trivet.install(...values, 'restore.remote=s3:backups/trivet')
+    await load.expectKept(load.acknowledged)
+    await until('the registration', async () => assert(await store.exists(registration.key)))
+    assert.deepEqual(
+      new Uint8Array((await store.get('large/11')) ?? []),
+      new Uint8Array(1024 * 1024).fill(11),
+    )
+    say('the service has registered again by itself')
+    assert.equal(await endAdminSecrets(trivet, lostAdmin), lostName)
+    await trivet.backUp(`after-${lostName}`)
+  }
+}
+
+/** Revokes the old admin token by the steps and the command of the manual. Returns its name. */
+async function revokeOldAdmin(trivet: Installation): Promise<string> {
+  await using admin = await trivet.admin()
+  const ownName = (await admin.me()).principal.name
+  const list = await trivet.exec('trivet-0', 'trivet token list')
+  const adminNames = Array.from(list.matchAll(/^(\S+) +admin /gm), ([, name]) => name)
+  const name = adminNames.find((one) => one !== ownName) ?? ''
+  const page = await readFile(join(root, 'docs/kubernetes.md'), 'utf8')
+  const [, command = 'false'] = /revoke the old admin token.*`(trivet token revoke .*?)`/.exec(page) ?? []
+  await trivet.exec('trivet-0', command.replace('NAME', name))
+  return name
 }
 
 /**
  * After a restore, follows the recipes that invalidate the admin secrets of both the lost and the current
- * Secret.
+ * Secret. Returns the name of the lost token.
  */
-async function endAdminSecrets(trivet: Installation, lost: string): Promise<void> {
+async function endAdminSecrets(trivet: Installation, lost: string): Promise<string> {
   const former = await trivet.secret('admin')
   assert.equal(await trivet.statusOf(lost), 200)
-  await trivet.exec('trivet-0', 'trivet token revoke admin')
+  const lostName = await revokeOldAdmin(trivet)
   const admin = (await trivet.exec('trivet-0', 'trivet token rotate --self')).trim()
   await trivet.kubectl`patch secret trivet -p ${JSON.stringify({ stringData: { admin } })}`
   await trivet.kubectl`rollout restart statefulset/trivet`
   await trivet.rollout()
   assert.deepEqual([await trivet.statusOf(lost), await trivet.statusOf(former)], [401, 401])
   say(await trivet.exec('trivet-0', 'trivet token list'))
+  return lostName
 }
