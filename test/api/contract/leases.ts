@@ -57,6 +57,15 @@ export function describeLeases({ as, put, expectProblem }: ContractFixture): voi
       expect((await as('GET', path)).json).toMatchObject(settings)
     })
 
+    test('a grant for a dropped store also opens a later store of that name', async () => {
+      await create()
+      const user = await mint('user', { stores: [store] })
+      expect((await as('DELETE', path)).status).toBeLessThan(300)
+      expect((await create()).status).toBe(201)
+      await put(`${path}/keys/k`, 'of the new store')
+      expect((await as('GET', `${path}/keys/k`, user)).text).toBe('of the new store')
+    })
+
     test('a store over its quota refuses only writes that grow it (rule 33)', async () => {
       await create()
       for (const key of 'abc') await put(`${path}/keys/${key}`, '99')
@@ -129,6 +138,18 @@ export function describeLeases({ as, put, expectProblem }: ContractFixture): voi
       for (const query of ['lease=', 'lease=1', `lease=${lease}&ttl=keep`, `lease=${lease}&ttl=1s`])
         expectProblem(await as('PUT', `${path}/keys/a?${query}`), 400, 'invalid-request', 'lease')
       expect((await as('GET', `${path}/keys`)).json['keys']).toMatchObject([{ key: 'x' }, { key: 'y' }])
+    })
+
+    test('a token that has lost a grant can still renew its lease, and delete the keys of that lease by revoking it', async () => {
+      await create()
+      const user = await mint('user', { stores: [store] })
+      const lease = await grant(user)
+      await as('PUT', `${path}/keys/k?lease=${lease}`, user)
+      await send('PATCH', '/v1/tokens/user', { stores: ['default'] })
+      expectProblem(await as('DELETE', `${path}/keys/k`, user), 403, 'access-denied')
+      expect((await as('POST', `/v1/leases/${lease}/renew`, user)).status).toBe(200)
+      expect((await as('DELETE', `/v1/leases/${lease}`, user)).json).toMatchObject({ deleted: 1 })
+      expect((await as('GET', `${path}/keys`)).json['keys']).toEqual([])
     })
 
     test('a token keeps its leases after a rotation, but a new token of the same name does not inherit them', async () => {
