@@ -7,7 +7,8 @@ import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { createProgram } from '../../../src/cli/program.ts'
-import { ConfigError, loadConfig } from '../../../src/node/config/config.ts'
+import { ConfigError, loadConfig, parseConfig } from '../../../src/node/config/config.ts'
+import { generatePeerKey } from '../../support/peer-keys.ts'
 
 const root = resolve(import.meta.dirname, '../../..')
 
@@ -93,6 +94,29 @@ describe('docs/configuration.md', () => {
       ),
     )
     expect([...firstCells('Environment variables')].sort()).toEqual([...new Set(named)].sort())
+  })
+})
+
+describe('the example cluster.yml', () => {
+  it('is valid with all its commented settings turned on together', async () => {
+    const path = join(root, 'cluster.yml')
+    const text = readFileSync(path, 'utf8')
+      // A setting begins with a key, or is indented below one. Prose does neither.
+      .replace(/^( *)# (?=[a-z]\w*:| )/gm, '$1')
+      // The comment above `tls` asks for this.
+      .replaceAll('http: http://', 'http: https://')
+    const env: Record<string, string> = {}
+    for (const name of ['TRIVET_SECRET', 'TRIVET_ADMIN_TOKEN', 'CART_TOKEN']) env[name] = name.repeat(4)
+    for (const n of [1, 2, 3]) env[`TRIVET_PEER_N${n}`] = (await generatePeerKey()).peer
+    const config = parseConfig(text, { path, env, isReadableFile: () => true })
+    expect(config).toMatchObject({
+      foundingErrors: [],
+      nodes: [1, 2, 3].map(() => ({ listen: { redis: { port: 7201 } } })),
+      tls: { cert: '/etc/trivet/tls.crt' },
+      logins: [{ name: 'pods' }],
+      limits: { atomicKeys: 10_000 },
+      threads: 2,
+    })
   })
 })
 
