@@ -89,7 +89,7 @@ describe('strictly serializable calls', () => {
       multi.send(['EXEC']),
       script.send(['EVAL', 'return redis.call("GET", KEYS[1])', '1', 'a']),
     ])
-    await eventually('the loss of the leader', () => cluster.node(lagging).status.leader === undefined)
+    await eventually('the loss of the leader', () => cluster.node(lagging).status?.leader === undefined)
     cluster.network.heal()
     for (const result of await reads) expect(String(result)).toContain('new')
   })
