@@ -149,6 +149,7 @@ export async function finishRecovery(options: FinishOptions): Promise<void> {
     const level = await openLevel(join(directory, base.directory))
     try {
       await reassignCluster(level, { clusterId, configuration, bootstrappedAt }, clock)
+      await level.stopSweeping?.()
       await level.logKeeper?.flushBeforeClose({ hasFailed: false })
     } finally {
       await level.close()
