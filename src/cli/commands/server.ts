@@ -184,7 +184,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
           restored: flags.restored ?? environmentVariable('TRIVET_RESTORED'),
           holdUpgrade: flags.holdUpgrade ?? booleanVariable('TRIVET_HOLD_UPGRADE') ?? false,
           logOutput,
-          ...(data === undefined ? {} : { data }),
+          ...(data === undefined ? {} : { data, isDataFromVariable: flags.data === undefined }),
         }),
       )
     })
