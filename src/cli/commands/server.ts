@@ -339,7 +339,7 @@ function collectKeyValue(text: string, earlierValues: readonly KeyValue[]): read
 }
 
 function parseHostAndPort(text: string): HostAndPort {
-  const [, host, port] = /^\[?(.+?)\]?:(\d{1,5})$/.exec(text) ?? []
+  const [, host, port] = /^\[?([^@/?#]+?)\]?:(\d{1,5})$/.exec(text) ?? []
   if (host === undefined || Number(port) > 65_535) {
     throw new InvalidArgumentError('Expected HOST:PORT, such as 127.0.0.1:7201.')
   }

@@ -9,6 +9,7 @@ import { Document } from 'yaml'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
 import { isLoopback, isReachableFrom, multiaddrHost } from '../../node/model/addresses.ts'
 import { checkFileSystem } from '../../node/storage/file-system.ts'
+import { withoutSecrets } from '../../protocol/secret.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { isDisplayName, isName } from '../../store/model/names.ts'
@@ -144,7 +145,7 @@ function planNode(text: string, { httpPort, p2pPort, tls }: PortOptions): Planne
   const p2p = `/${multiaddrProtocol}/${host}/tcp/${p2pPort}`
   if (multiaddrHost(p2p) === undefined) {
     throw new Error(
-      `${JSON.stringify(host)} is neither a host name nor an IP address; ports are given with --http-port and --p2p-port.`,
+      `${JSON.stringify(withoutSecrets(host))} is neither a host name nor an IP address; ports are given with --http-port and --p2p-port.`,
     )
   }
   if (!isSshDestination(ssh))

@@ -17,6 +17,7 @@ import {
 } from 'yaml'
 import { formatDuration, parseDuration } from '../../protocol/duration.ts'
 import { messageOf } from '../../protocol/errors.ts'
+import { withoutSecrets } from '../../protocol/secret.ts'
 
 /** A place in the YAML file, with the value at that place. `node` is undefined if the value is missing. */
 export type ConfigValue = {
@@ -317,7 +318,9 @@ export class ConfigReader {
     // length.
     if (/^tokens(\[\d+\])?$/.test(field.path)) return `a text of ${[...text.text].length} characters`
     const sourceText = isScalar(node) ? (node.source ?? '') : ''
-    const shownValue = field.path.startsWith('tokens[') && sourceText.includes('${') ? sourceText : text.text
+    const value = field.path.startsWith('tokens[') && sourceText.includes('${') ? sourceText : text.text
+    const isAddress = /^(nodes|listen|http)\b|\.(issuer|keys)$/.test(field.path) || value.includes('://')
+    const shownValue = isAddress ? withoutSecrets(value) : value
     return JSON.stringify(
       shownValue.length > maxShownCharacters ? `${shownValue.slice(0, maxShownCharacters)}...` : shownValue,
     )
