@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import { applicationFindings } from '../../protocol/application-findings.ts'
 import { findingText } from '../../protocol/diagnosis.ts'
 import { escapeControls } from '../../protocol/hidden-characters.ts'
+import { parseEndpoints } from '../../sdk/transport/endpoints.ts'
 import { connectionOf, print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { failOnClosedPipe, helpExample } from '../flags.ts'
@@ -42,7 +43,7 @@ export function addClusterCommands(program: Command): void {
       const connection = await connectionOf(options)
       const quorumError = options.check ? await checkQuorum(connection) : undefined
       const endpointViews = await queryEndpoints(connection).catch(async (error: unknown) => {
-        for (const finding of await fetchNotReadyFindings(connection.endpoints))
+        for (const finding of await fetchNotReadyFindings(parseEndpoints(connection.endpoints)))
           printNote(`${findingText(finding)}\n`)
         throw error
       })

@@ -6,6 +6,7 @@ import type { LastMinute } from '../../protocol/application-findings.ts'
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { withoutSecrets } from '../../protocol/secret.ts'
 import { connectRemote } from '../../sdk/client.ts'
 import { toMilliseconds } from '../../sdk/support/duration.ts'
 import { formatTable } from '../client/command.ts'
@@ -271,7 +272,7 @@ export function statusNotes(bestView: ClusterDescription, views: readonly Endpoi
     ...membersWithStaleStats.map(({ id }) => `The stats of ${id}, including LAG, are from its last report.`),
     ...views.flatMap((view) => {
       const id = memberIdOf(view, bestView)
-      const nodeLabel = id === undefined ? view.endpoint : `${id} at ${view.endpoint}`
+      const nodeLabel = `${id === undefined ? '' : `${id} at `}${withoutSecrets(view.endpoint)}`
       if ('error' in view) {
         const { code, detail } = view.error
         if (code !== 'deadline-exceeded') return [`${nodeLabel} refuses: ${detail}`]
