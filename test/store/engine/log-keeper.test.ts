@@ -10,6 +10,7 @@ import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { DiskSpaceReserve } from '../../../src/store/disk/reserve.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { ManifestFollower } from '../../../src/store/leveldb/manifest-follower.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { set, TestStates } from '../../support/state-fixtures.ts'
 
 const limits = { largeBytes: 100, fullBytes: 10_000 }
@@ -107,6 +108,25 @@ describe.each([
     clean(harm)
     await expectAllOnDisk()
   })
+})
+
+it.each([1, 2, 3, 4])('needs no log after a stop under overwrites of large values: seed %i', async (seed) => {
+  const random = seeded(seed)
+  const pick = (count: number) => Math.floor(random() * count)
+  const directory = await states.directory()
+  // The watch log keeps no replaced values, so each batch gives the sweeper work.
+  const machine = await states.open(await openLevel(directory, limits), { watchLog: { ageMs: 0, bytes: 0 } })
+  for (let batches = 5 + pick(10); batches > 0; batches--) {
+    await machine.run(...Array.from({ length: 30 }, () => set(`k${pick(60)}`, large)))
+    if (pick(2) === 0) await machine.state.flush()
+  }
+  await machine.state.close()
+  const logs = globSync(join(directory, '*.log'))
+  expect(logs.map((path) => fs.statSync(path).size)).toEqual([0])
+  for (const path of logs) rmSync(path)
+  const { state } = await states.open(await openLevel(directory, limits))
+  await state.verifyRows()
+  expect(state.digest).toEqual(machine.state.digest)
 })
 
 it('reports no loss while batches, flushes and reopenings overlap', async () => {
