@@ -1,11 +1,11 @@
 // Tests `trivet recover` with real storage and real processes: what it refuses, what it prints, and what it
 // changes in a directory.
 
-import { chown, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
+import { chmod, chown, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { loadPeerKey, peerKeyPath, renewPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { writePlan } from '../../../src/node/storage/recovery-plan.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
@@ -61,6 +61,24 @@ async function refusalOf(data: string): Promise<string> {
 }
 
 describe('trivet recover', () => {
+  it("closes each new directory to other users, like a node, but leaves the group and the operator's directory alone", async () => {
+    const umask = process.umask(0o002)
+    onTestFinished(() => void process.umask(umask))
+    const { data } = await stoppedNodeDirectory(await unreachableAddresses())
+    await chmod(data, 0o755)
+    expect(await recover(data, '--force')).toMatchObject({ status: 0 })
+    const level = await openLevel(join(data, 'made-by-leveldb'))
+    onTestFinished(() => level.close())
+    await level.createCheckpoint()
+    const entries = await readdir(data, { recursive: true, withFileTypes: true })
+    const directories = entries.filter((entry) => entry.isDirectory())
+    expect(directories.map(({ name }) => name)).toEqual(expect.arrayContaining(['lock', 'log', 'state-0']))
+    const modeOf = async (path: string) => ((await stat(path)).mode & 0o777).toString(8)
+    for (const { parentPath, name } of directories)
+      expect(await modeOf(join(parentPath, name)), name).toBe('770')
+    expect(await modeOf(data)).toBe('755')
+  })
+
   it.each([
     ['has no symbolic links', 'symlink', 'EPERM'],
     ['is full', 'copyFile', 'ENOSPC'],
