@@ -65,3 +65,22 @@ test('logs the client address from X-Forwarded-For only if proxies are trusted',
     }
   }
 })
+
+test('logs no access_token, whatever the path, but keeps other queries', async () => {
+  const logger = listeningLogger('debug')
+  const { as } = await startApiFixture({ logger })
+  for (const url of [path, '/v1/stores/default/keys', '/v1/me', '/plugins/other/kv/k', '/%zz']) {
+    for (const query of [
+      '?access_token=',
+      '?limit=1&access%5Ftoken=',
+      '?a=%&access_token=',
+      '&access_token=',
+    ]) {
+      await as('GET', `${url}${query}hunter2`)
+      expect(logger.lines.at(-1)?.fields).toMatchObject({ url: expect.stringContaining(url) })
+    }
+  }
+  expect(JSON.stringify(logger.lines)).not.toContain('hunter2')
+  await as('GET', `${path}?consistency=stale`)
+  expect(logger.lines.at(-1)?.fields).toMatchObject({ url: `${path}?consistency=stale` })
+})
