@@ -1,12 +1,16 @@
 // Tests `trivet start` when the node cannot run: it prints one sentence, exits with 1, and changes nothing.
+// It also tests the warning about `TRIVET_DATA`.
 
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmod, chown, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
+import { chmod, chown, cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { createInterface } from 'node:readline'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
 import { type Finished, temporaryDirectory, trivet } from '../../support/cli-process.ts'
+import { mainFile } from '../../support/executable.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
 import { freePorts } from '../../support/ports.ts'
 
@@ -160,4 +164,30 @@ describe('a start is refused before anything is changed', () => {
     ])
     expect(await readdir(at.data)).toEqual(['peer.key'])
   })
+})
+
+it.for([
+  { variable: 'other', flags: [], warns: true },
+  { variable: 'link/', flags: [], warns: false },
+  { variable: 'other', flags: ['--data', 'other'], warns: false },
+])('warns only if TRIVET_DATA overrides another directory: %j', async ({ variable, flags, warns }) => {
+  const { directory, data } = await setUpNode()
+  await cp(data, join(directory, 'other'), { recursive: true })
+  await symlink(data, join(directory, 'link'))
+  const child = spawn(
+    process.execPath,
+    [mainFile, 'start', '--config', 'cluster.yml', '--node', 'n1', '--threads', '0', ...flags],
+    {
+      cwd: directory,
+      env: { TRIVET_DATA: variable, TRIVET_LOG_OUTPUT: 'stdout' },
+    },
+  )
+  onTestFinished(() => void child.kill('SIGKILL'))
+  const warnings: string[] = []
+  for await (const line of createInterface(child.stdout)) {
+    if (line.includes('TRIVET_DATA')) warnings.push(line)
+    if (line.includes('n1 listens')) break
+  }
+  expect(warnings).toEqual(warns ? [expect.stringMatching(/in \/.*\/other, and not in \/.*\/n1\./)] : [])
+  expect(await readdir(join(directory, variable))).toContain('lock')
 })
