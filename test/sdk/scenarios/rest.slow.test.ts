@@ -2,7 +2,7 @@
 
 import { createHash } from 'node:crypto'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Client, connect } from '../../../src/sdk/index.ts'
+import { type Client, check, connect, op } from '../../../src/sdk/index.ts'
 import { type RestCluster, startRestCluster } from '../../support/rest-cluster.ts'
 import { scenarios } from './scenarios.ts'
 
@@ -52,6 +52,26 @@ describe.each([
       })
     })
   }
+
+  it('names the branch that ran when a repeated transaction has lost its reads', async () => {
+    await using client = connect({ endpoints: [nodes.next()], token: secret, timeout: '15s' })
+    await client.store('default').set('a', 'old')
+    const read = op.get('default', 'a')
+    for (const [branch, key] of [
+      ['onFailure', 'a'],
+      ['onSuccess', 'b'],
+    ] as const) {
+      const transaction = () => client.transaction().if(check.absent('default', key))
+      const commit = () =>
+        transaction()
+          .onSuccess(read, op.set('default', key, 'new'))
+          .onFailure(read)
+          .commit({ idempotencyKey: key })
+      await commit()
+      const message = expect.stringContaining(`The transaction ran ${branch},`)
+      await expect(commit()).rejects.toMatchObject({ code: 'outcome-unknown', message })
+    }
+  })
 
   it("incrementDetailed() increments only once, and still returns the key's expiry, when its first response is lost", async () => {
     let asked = 0
