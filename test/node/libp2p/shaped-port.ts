@@ -34,6 +34,18 @@ export async function shapedPort(
 }
 
 function forward(from: Socket, to: Socket, shape: LinkShape): void {
+  readShaped(from, shape, (bytes) => (bytes === undefined ? to.end() : to.write(bytes)))
+}
+
+/**
+ * Reads a socket, and calls `onArrival` when its bytes have crossed a link of this shape. The socket's close
+ * arrives last, as undefined.
+ */
+export function readShaped(
+  from: Socket,
+  shape: LinkShape,
+  onArrival: (bytes: Buffer | undefined) => void,
+): void {
   const queue: { readonly arrivesAt: number; readonly bytes: Buffer | undefined }[] = []
   let busyUntil = 0
   const deliver = (): void => {
@@ -44,8 +56,7 @@ function forward(from: Socket, to: Socket, shape: LinkShape): void {
         return
       }
       queue.shift()
-      if (head.bytes === undefined) to.end()
-      else to.write(head.bytes)
+      onArrival(head.bytes)
     }
   }
   const accept = (bytes?: Buffer): void => {
