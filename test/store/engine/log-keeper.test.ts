@@ -129,6 +129,19 @@ it.each([1, 2, 3, 4])('needs no log after a stop under overwrites of large value
   expect(state.digest).toEqual(machine.state.digest)
 })
 
+it('collects no more value files once the sweeper is stopped, so that a stop does not wait for that', async () => {
+  const directory = await states.directory()
+  const level = await openLevel(directory, limits)
+  const machine = await states.open(level, { watchLog: { ageMs: 0, bytes: 0 } })
+  await level.stopSweeping?.()
+  for (let round = 0; round < 5; round++) {
+    await machine.run(...Array.from({ length: 30 }, (_, key) => set(`k${key}`, large)))
+    await machine.state.flush()
+  }
+  await machine.state.close()
+  expect(fs.readdirSync(directory)).toContain('000001.values')
+})
+
 it('reports no loss while batches, flushes and reopenings overlap', async () => {
   const { level, check, write, notices } = await openState()
   const tables = level.tables ?? assert.fail()
