@@ -139,6 +139,9 @@ describe('the module that a chaos run preloads into each node', () => {
     const program = `import { writeFile } from 'node:fs/promises'
       const begun = performance.now()
       const first = [Date.now(), new Date().getTime(), new Date(5).getTime()]
+      // A write begins by emptying the file.
+      await writeFile('${file}', '')
+      await new Promise((done) => setTimeout(done, 110))
       await writeFile('${file}', '-60000')
       while (Date.now() > first[0]) await new Promise((done) => setTimeout(done, 10))
       console.log(JSON.stringify({ first, then: Date.now(), isDate: new Date() instanceof Date, took: performance.now() - begun }))`
