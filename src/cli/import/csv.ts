@@ -29,8 +29,6 @@ type CsvDialect = {
 type CsvRecord = { readonly cells: readonly string[]; readonly line: number }
 
 const maxRowsAboveHeader = 10
-/** A row with its line end. A quoted cell may span lines. */
-const rowPattern = /(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\r\n])*(?:\r\n?|\n|$)/gmy
 
 /**
  * Yields the rows of a CSV file, which must be UTF-8 without a byte order mark. `firstBytes` is the beginning
@@ -60,7 +58,7 @@ export async function* csvRows(
 
 function detectDialect(firstBytes: Buffer): CsvDialect {
   // Latin1 has one character for each byte, so the length of a row is its size in bytes.
-  const rows = firstBytes.toString('latin1').match(rowPattern) ?? []
+  const rows = splitRows(firstBytes.toString('latin1'))
   const texts = rows.slice(0, maxRowsAboveHeader + 1).map((row) => Buffer.from(row, 'latin1').toString())
   const declaredDelimiter = /^"?sep=([ !#-~\t])"?[,;\t]*[\r\n]/i.exec(texts[0] ?? '')?.[1]
   const headerIndex = texts.findIndex((text) => isHeader(text, declaredDelimiter ?? ',;\t|'))
@@ -73,8 +71,22 @@ function detectDialect(firstBytes: Buffer): CsvDialect {
     delimiter: declaredDelimiter ?? /[,;\t|] ?/.exec(leadingText.replace(/^[\s,;]*[\r\n]/, ''))?.[0] ?? ',',
     hasDelimiterDeclaration: declaredDelimiter !== undefined,
     skipped: { bytes: title.length, lines: title.match(/\r\n?|\n/g)?.length ?? 0 },
-    endsLinesWithCr: /^[^\r\n]*\r(?!\n)/.test(leadingText),
+    endsLinesWithCr: firstLineEndsInCr(leadingText),
   }
+}
+
+/**
+ * Returns the rows with their line ends. A quoted cell may span lines. Among rows that end in a line feed, a
+ * lone carriage return is data, as it is for the parser. Otherwise half of a header could pass for a title.
+ */
+function splitRows(text: string): readonly string[] {
+  const lfRows = text.match(/(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\n])*(?:\n|$)/gmy) ?? []
+  if (lfRows[0] !== text && !firstLineEndsInCr(text)) return lfRows
+  return text.match(/(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\r\n])*(?:\r\n?|\n|$)/gmy) ?? []
+}
+
+function firstLineEndsInCr(text: string): boolean {
+  return /^[^\r\n]*\r(?!\n)/.test(text)
 }
 
 function isHeader(row: string, delimiters: string): boolean {
