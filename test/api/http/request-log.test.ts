@@ -75,6 +75,8 @@ test('logs no access_token, whatever the path, but keeps other queries', async (
       '?limit=1&access%5Ftoken=',
       '?a=%&access_token=',
       '&access_token=',
+      '?next=%2F%3Faccess%255Ftoken%253D',
+      '%253Faccess_token%25253D',
     ]) {
       await as('GET', `${url}${query}hunter2`)
       expect(logger.lines.at(-1)?.fields).toMatchObject({ url: expect.stringContaining(url) })
@@ -84,3 +86,13 @@ test('logs no access_token, whatever the path, but keeps other queries', async (
   await as('GET', `${path}?consistency=stale`)
   expect(logger.lines.at(-1)?.fields).toMatchObject({ url: `${path}?consistency=stale` })
 })
+
+test.each(['http', 'HTTPS', 'ws', 'redis'])(
+  'logs no password of a target that begins with %s://',
+  async (scheme) => {
+    const logger = listeningLogger('debug')
+    const { as } = await startApiFixture({ logger })
+    await as('GET', `${scheme}://admin:hunter2@kv.internal/v1/me`)
+    expect(logger.lines.at(-1)?.fields).toMatchObject({ url: '/v1/me' })
+  },
+)
