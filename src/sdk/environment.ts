@@ -1,6 +1,7 @@
 // Reads a client's endpoints, token and CA from the same environment variables as the command line.
 
 import { TrivetError } from '../protocol/errors.ts'
+import { splitEndpoints } from './transport/endpoints.ts'
 
 /** The parts of Node's `process` that this file uses. The SDK is also compiled without Node's types. */
 type NodeProcess = {
@@ -16,10 +17,10 @@ function environmentVariable(name: string): string | undefined {
   return hostProcess()?.env?.[name]?.trim() || undefined
 }
 
-/** The URLs in `TRIVET_ENDPOINTS`. Throws `invalid-request` if it is not set. */
+/** The URLs in `TRIVET_ENDPOINTS`. Throws `invalid-request` if it is not set, or has credentials. */
 export function endpointsFromEnvironment(): readonly string[] {
-  const endpoints = environmentVariable('TRIVET_ENDPOINTS')?.split(/[\s,]+/)
-  if (endpoints !== undefined) return endpoints.filter((url) => url !== '')
+  const text = environmentVariable('TRIVET_ENDPOINTS')
+  if (text !== undefined) return splitEndpoints(text)
   throw new TrivetError(
     'invalid-request',
     "endpoints must be a list of URLs, such as ['https://kv-1:7001'], unless TRIVET_ENDPOINTS is set",

@@ -10,6 +10,7 @@ import { parse } from 'yaml'
 import { decodeText } from '../../node/config/text-bytes.ts'
 import { secretDescription, secretOf } from '../../protocol/secret.ts'
 import { bypassProxyFor } from '../../runtime/no-proxy.ts'
+import { splitEndpoints } from '../../sdk/transport/endpoints.ts'
 import { defaultDataDirectory } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { readIfExists } from '../input.ts'
@@ -45,7 +46,7 @@ export async function findConnection(
   environment: Readonly<Record<string, string | undefined>>,
   getToken: () => Promise<TokenOrReader> = () => findToken(options, environment),
 ): Promise<ClusterAccess> {
-  const configuredEndpoints = options.endpoint ?? splitList(environment['TRIVET_ENDPOINTS'])
+  const configuredEndpoints = options.endpoint ?? splitEndpoints(environment['TRIVET_ENDPOINTS'] ?? '')
   const endpoints =
     configuredEndpoints.length > 0 ? configuredEndpoints : await endpointsOfLocalCluster(defaultDataDirectory)
   const token = await getToken()
@@ -78,10 +79,6 @@ function isCertificate(pem: string): boolean {
   } catch {
     return false
   }
-}
-
-function splitList(text: string | undefined): readonly string[] {
-  return (text ?? '').split(/[\s,]+/).filter((item) => item !== '')
 }
 
 async function findToken(
