@@ -80,9 +80,12 @@ function detectDialect(firstBytes: Buffer): CsvDialect {
  * lone carriage return is data, as it is for the parser. Otherwise half of a header could pass for a title.
  */
 function splitRows(text: string): readonly string[] {
-  const lfRows = text.match(/(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\n])*(?:\n|$)/gmy) ?? []
-  if (lfRows[0] !== text && !firstLineEndsInCr(text)) return lfRows
-  return text.match(/(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\r\n])*(?:\r\n?|\n|$)/gmy) ?? []
+  const hasLfOutsideQuotes = text.replace(/"[^"]*"?/g, '').includes('\n')
+  const rowPattern =
+    hasLfOutsideQuotes && !firstLineEndsInCr(text)
+      ? /(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\n])*(?:\n|$)/gmy
+      : /(?:(?<=^|[,;\t|] ?)"(?:[^"]|"")*"|[^\r\n])*(?:\r\n?|\n|$)/gmy
+  return text.match(rowPattern) ?? []
 }
 
 function firstLineEndsInCr(text: string): boolean {
