@@ -76,7 +76,9 @@ test('logs no access_token, whatever the path, but keeps other queries', async (
       '?a=%&access_token=',
       '&access_token=',
       '?next=%2F%3Faccess%255Ftoken%253D',
-      '%253Faccess_token%25253D',
+      '%253Faccess_token%253D',
+      '?a=%access_token=',
+      '?a=%25access%5Ftoken=',
     ]) {
       await as('GET', `${url}${query}hunter2`)
       expect(logger.lines.at(-1)?.fields).toMatchObject({ url: expect.stringContaining(url) })
