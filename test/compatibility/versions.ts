@@ -13,10 +13,11 @@ const commits: Readonly<Record<string, string>> = {
   '0.7.1': '1b79cd846a6cbb33662fe66dc6a517d80a77f2cc',
   '0.7.2': '8ce1707648f64d70201801320ff96ee6d7f5632f',
   '0.7.3': '0758a89e08857c00b17d57be6d880a871394cb43',
+  '0.7.4': 'ffc111e71108f5fb0b7cba71fbf2aa40db4190e4',
 }
 
 /** The release whose surface and formats the tests pin. */
-export const lastRelease = '0.7.3'
+export const lastRelease = '0.7.4'
 
 /** Throws if the version was not released. */
 export function commitOf(version: string): string {

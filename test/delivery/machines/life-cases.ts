@@ -1,6 +1,7 @@
 // The life of a cluster: its first day, changes, upgrades and its end.
 
 import assert from 'node:assert/strict'
+import { releasesSince } from '../../compatibility/versions.ts'
 import {
   besideWriter,
   deploy,
@@ -119,8 +120,8 @@ async function upgradeDeployed(version: string): Promise<void> {
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  // 0.7.3 has today's unit for the backup.
-  const hasOlderUnit = version !== '0.7.3'
+  // 0.7.3 and later have today's unit for the backup.
+  const hasOlderUnit = !releasesSince('0.7.3').includes(version)
   await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
   await besideWriter(async () => {
     const output = await follow(
@@ -182,6 +183,7 @@ export const lifeCases = {
   'from-0.7.1': () => upgradeDeployed('0.7.1'),
   'from-0.7.2': () => upgradeDeployed('0.7.2'),
   'from-0.7.3': () => upgradeDeployed('0.7.3'),
+  'from-0.7.4': () => upgradeDeployed('0.7.4'),
   'by-hand': byHand,
   arm64,
 }
