@@ -195,7 +195,8 @@ function scanSelectedField(scan: ScanState, start: number, depth: number): numbe
   scan.isInSelectedField = true
   const end = scanValue(scan, start, depth)
   scan.isInSelectedField = false
-  scan.valuesInSelectedFields += scan.valueCount - valuesBefore
+  // The field's own value is not inside the field.
+  scan.valuesInSelectedFields += scan.valueCount - valuesBefore - 1
   scan.selectedFieldRanges.push({ start, end })
   return end
 }

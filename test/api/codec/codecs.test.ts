@@ -133,6 +133,37 @@ describe('the request body of a batch or transaction', () => {
     await expect(decodeBody('msgpack', packed)).rejects.toThrow('more than 1000000 values')
   })
 
+  test.each(['json', 'msgpack'] as const)('each repeat of the field json counts, in %s', async (format) => {
+    const repeated = (count: number) =>
+      format === 'json'
+        ? Buffer.from(`[[{${Array(count).fill('"json":[0]')}}]]`)
+        : Buffer.concat([
+            Buffer.of(0x91, 0x91, 0xde, count >> 8, count & 0xff),
+            Buffer.from('\xa4json\x91\0'.repeat(count), 'latin1'),
+          ])
+    expect(await decodeBody(format, repeated(65_533))).toHaveLength(1)
+    await expect(decodeBody(format, repeated(65_535))).rejects.toThrow('more than 65536 fields and items')
+  })
+
+  test('a batch with the most operations and all their fields is within the limit on fields', async () => {
+    const operations = Array(1000).fill({
+      op: 'transaction',
+      if: [],
+      else: Array(4).fill({
+        op: 'set',
+        store: 's',
+        key: 'k',
+        json: 0,
+        contentType: 'a/b',
+        ttl: '1h',
+        lease: '1',
+      }),
+      seq: 1,
+    })
+    expect(await decodeBody('json', Buffer.from(JSON.stringify({ operations })))).toBeDefined()
+    expect(await decodeBody('msgpack', new Packr({ useRecords: false }).pack({ operations }))).toBeDefined()
+  })
+
   test('any JSON value round-trips through the body decoder', async () => {
     await fc.assert(
       fc.property(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
