@@ -309,7 +309,8 @@ async function unsubscribe(client: Client, names: Args, isPattern: boolean): Pro
     for (const message of client.subscriptions.unsubscribe(group, isPattern).messages) messages.push(message)
   }
   await forEachGroupYielding(names, unsubscribeGroup, client.waitOptions())
-  return { messages }
+  // Waiting messages go first. After its last confirmation, a RESP2 client would take a message for a reply.
+  return { messages: [...(client.subscriptions.takeMessages()?.messages ?? []), ...messages] }
 }
 
 /**
