@@ -39,7 +39,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   'test/api/schemas/generated-clients.nightly.test.ts': [
     { page: 'docs/rest.md', headings: ['Generate a client'] },
   ],
-  'test/api/rest-examples.test.ts': [{ page: 'docs/rest.md' }],
+  'test/api/rest-examples.slow.test.ts': [{ page: 'docs/rest.md' }],
   'test/api/schemas/python-client.slow.test.ts': [{ page: 'docs/recipes.md', headings: ['Python'] }],
   'test/delivery/docs/other-clusters.full.cluster.test.ts': [
     { page: 'docs/getting-started.md', headings: ['Run five nodes'] },

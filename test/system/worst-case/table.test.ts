@@ -6,7 +6,7 @@ import { commandTable } from '../../../src/redis/commands/table.ts'
 import { ofRedis, ofRoutes, unmeasuredRoutes } from './table.ts'
 
 test('every REST route has a worst-case cost test, or is listed as not measured', () => {
-  // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
+  // `test/api/rest-examples.slow.test.ts` compares this table with the routes of the server.
   const page = readFileSync(new URL('../../../docs/rest.md', import.meta.url), 'utf8')
   const [, table = ''] = /^## All routes\n(.*?)\n## /ms.exec(page) ?? []
   const routes = [...table.matchAll(/^\| `([A-Z, ]+) (\S+)`/gm)].flatMap(([, methods = '', path]) =>
