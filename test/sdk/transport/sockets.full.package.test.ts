@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
 import { installNode, run } from '../../delivery/package/sdk-user.ts'
 import { startProcessCluster } from '../../support/process-cluster.ts'
+import { runHttp2Application } from './http2-front-end.ts'
 
 /** 24.18.1 stands for the versions whose HTTP client can crash a slow reader. */
 const versions = ['20.16.0', '22.18.0', '24.18.1', process.versions.node, '26.15.1']
@@ -40,4 +41,10 @@ describe.each(versions)('under Node %s', (version) => {
       )
     },
   )
+
+  if (version.startsWith('26.'))
+    it('a wrapped fetch leaves a silent HTTP/2 connection, and keeps a slow or shared one', async () => {
+      const outcomes = await runHttp2Application(node, { url: cluster.url('n1'), token: cluster.token })
+      expect(Object.entries(outcomes).filter(([, outcome]) => outcome !== 'passed')).toEqual([])
+    })
 })
