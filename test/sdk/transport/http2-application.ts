@@ -123,7 +123,7 @@ const scenarios = {
     await timeOutReads(1)
     await direct.increment(key)
     // No request follows the one that was given up, so only the watch shows that the connection works.
-    await delay(4000)
+    await delay(4500)
     dropIdleConnections(frontEnd.url)
     await store.get(key)
     assert.equal(frontEnd.connections[0]?.destroyed, false)
