@@ -1,5 +1,6 @@
 // A labelled single-line text input for forms.
 
+import type { Ref } from 'preact'
 import { durationPattern } from '../protocol/duration.ts'
 
 type FieldProps = {
@@ -14,14 +15,16 @@ type FieldProps = {
    */
   readonly pattern?: string
   readonly title?: string
+  readonly inputRef?: Ref<HTMLInputElement>
 }
 
-export function Field({ label, setValue, ...inputProps }: FieldProps) {
+export function Field({ label, setValue, inputRef = null, ...inputProps }: FieldProps) {
   return (
     <label>
       {label}
       <input
         {...inputProps}
+        ref={inputRef}
         autocomplete="off"
         spellcheck={false}
         onInput={({ currentTarget }) => setValue(currentTarget.value)}

@@ -1,6 +1,6 @@
 // The login form, which is shown while the tab has no valid token.
 
-import { useState } from 'preact/hooks'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { storeToken } from './token.ts'
 
 export function LogIn({
@@ -11,6 +11,9 @@ export function LogIn({
   readonly onLogIn: (token: string) => Promise<void>
 }) {
   const [token, setToken] = useState('')
+  const tokenInput = useRef<HTMLInputElement>(null)
+  // Not `autofocus`, which works only once for a page, and so not after a logout or a wrong token.
+  useLayoutEffect(() => tokenInput.current?.focus(), [])
   return (
     <main class="entrance card">
       <h1 class="brand">
@@ -33,6 +36,7 @@ export function LogIn({
         <label>
           Token
           <input
+            ref={tokenInput}
             type="password"
             autocomplete="off"
             required

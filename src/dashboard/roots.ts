@@ -17,6 +17,7 @@ export type KeyTreeRoot = {
    */
   readonly storeKeyCount?: number
   readonly storeBytes?: number
+  readonly maxValueBytes: number | undefined
   /** The oldest point of the store's history. Undefined if the store keeps no history. */
   readonly historyFrom: StoreDescription['historyFrom']
 }
@@ -75,9 +76,10 @@ async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<re
     }
   }
   if (me.principal.type === 'admin') {
-    return stores.map(({ name, historyFrom }) => ({
+    return stores.map(({ name, historyFrom, maxValueBytes }) => ({
       store: name,
       historyFrom,
+      maxValueBytes,
       prefix: '',
       mayWrite: true,
       ...sizesOf(name),
@@ -87,6 +89,7 @@ async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<re
     store,
     prefix,
     historyFrom: storesByName.get(store)?.historyFrom,
+    maxValueBytes: storesByName.get(store)?.maxValueBytes,
     mayWrite: access === 'read-write',
     ...(prefix === '' ? sizesOf(store) : {}),
   }))

@@ -3,6 +3,7 @@
 
 import { TrivetError } from '../../sdk/index.ts'
 import { baseUrl } from '../route.ts'
+import { saveFile } from '../save-file.ts'
 
 /**
  * Downloads a backup and saves it. `onProgress` gets the number of bytes so far. Rejects if the node refuses
@@ -40,12 +41,5 @@ export async function downloadBackup(
       cause,
     })
   }
-  const url = URL.createObjectURL(file)
-  const link = document.createElement('a')
-  link.href = url
-  link.download = `trivet-${new Date().toISOString().slice(0, 16).replace(/[T:]/g, '-')}.backup`
-  link.click()
-  // Revoking the URL at once would break the download, because the browser starts to read the blob only
-  // later.
-  setTimeout(() => URL.revokeObjectURL(url), 60_000)
+  saveFile(`trivet-${new Date().toISOString().slice(0, 16).replace(/[T:]/g, '-')}.backup`, file)
 }

@@ -1,7 +1,7 @@
 // The Keys page. One side has the key tree or the search results, and the other side has the selected key or
 // prefix.
 
-import { useEffect, useMemo, useState } from 'preact/hooks'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { useQuery } from '../query.ts'
 import { type KeyTreeRoot, useDefaultRoot, useRoots } from '../roots.ts'
@@ -116,6 +116,14 @@ function KeyBrowser({
     ? selected
     : writableRoots.map((root) => ({ root, prefix: root.prefix }))[0]
   const isCreating = urlParts[2] === 'new' && selected?.root.mayWrite === true
+  const detailPanel = useRef<HTMLDivElement>(null)
+  // If the form for a new key has the focus when it closes, the panel that replaces the form gets the focus.
+  useEffect(() => {
+    if (!isCreating) return undefined
+    return () => {
+      if (document.activeElement === document.body) detailPanel.current?.focus({ preventScroll: true })
+    }
+  }, [isCreating])
   const renderDetailPanel = () => {
     if (selected === undefined) {
       return (
@@ -163,7 +171,7 @@ function KeyBrowser({
           <SearchResults roots={roots} text={searchText} selected={selected} onSelect={navigateToSelection} />
         )}
       </div>
-      <div class="detail card" key={JSON.stringify(urlParts)}>
+      <div class="detail card" key={JSON.stringify(urlParts)} ref={detailPanel} tabIndex={-1}>
         <a class="button back" href={hrefOf('keys')}>
           All keys
         </a>

@@ -1,6 +1,6 @@
 // The form that creates a key, if no key with that name exists.
 
-import { useState } from 'preact/hooks'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { TrivetError } from '../../sdk/index.ts'
 import { ChoiceButtons } from '../choice.tsx'
 import { Failure } from '../failure.tsx'
@@ -13,6 +13,7 @@ import { useUnsavedEdit } from '../unsaved-edit.ts'
 import { Code } from './code/code.tsx'
 import { jsonError } from './draft.ts'
 import type { KeySelection } from './key-tree.ts'
+import { readValueFile } from './value-file.ts'
 
 type ValueType = 'json' | 'text' | 'file'
 
@@ -42,6 +43,12 @@ export function NewKey({
     setText('')
     setFile(undefined)
   })
+  const keyInput = useRef<HTMLInputElement>(null)
+  useLayoutEffect(() => {
+    keyInput.current?.focus()
+    // The user continues after the folder's prefix.
+    keyInput.current?.setSelectionRange(key.length, key.length)
+  }, [])
 
   const save = async (): Promise<void> => {
     setState('saving')
@@ -53,7 +60,7 @@ export function NewKey({
       if (type === 'file') {
         if (file === undefined) throw new Error('Choose a file first.')
         const contentType = file.type === '' ? 'application/octet-stream' : file.type
-        await storeHandle.set(key, await file.arrayBuffer(), { contentType, ...options })
+        await storeHandle.set(key, await readValueFile(file, root.maxValueBytes), { contentType, ...options })
       } else {
         const error = type === 'json' ? jsonError(text) : undefined
         if (error !== undefined)
@@ -69,6 +76,7 @@ export function NewKey({
     } catch (error) {
       setState('editing')
       const keyExists = error instanceof TrivetError && error.code === 'condition-failed'
+      if (keyExists) keyInput.current?.focus()
       setFailure(
         keyExists ? `The key ${keyLabel(key)} already exists. Nothing was saved.` : errorMessage(error),
       )
@@ -102,7 +110,7 @@ export function NewKey({
           </select>
         </label>
       )}
-      <Field label="Key" value={key} setValue={setKey} required />
+      <Field label="Key" value={key} setValue={setKey} inputRef={keyInput} required />
       <ChoiceButtons label="Type" optionLabels={typeNames} selected={type} onSelect={setType} />
       {type === 'file' ? (
         <label>

@@ -2,7 +2,7 @@
 // run, and then the progress and result of the writes.
 
 import type { ComponentChildren } from 'preact'
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import {
   earlierChangesDescription,
   type KeyAction,
@@ -56,6 +56,10 @@ export function UndoDialog<Result extends UndoCounts>({
     dialog.current?.showModal()
     return () => aborter.abort()
   }, [aborter])
+  const closeButton = useRef<HTMLButtonElement>(null)
+  // A run disables the control that had the focus. Afterwards Cancel or Close gets the focus, and not the submit
+  // button, because a second Enter would then execute a plan that the user has not read.
+  useLayoutEffect(() => (state === 'busy' ? () => closeButton.current?.focus() : undefined), [state])
   const submit = async (): Promise<void> => {
     const isDryRun = plan === undefined
     const onProgress = createProgressHandler(isDryRun, setReport)
@@ -103,7 +107,7 @@ export function UndoDialog<Result extends UndoCounts>({
         {plan !== undefined && report?.isDryRun === false && <p class="quiet">{describeNextStep?.(plan)}</p>}
         <Failure reason={failure} />
         <p class="buttons">
-          <button type="button" onClick={() => dialog.current?.close()}>
+          <button type="button" ref={closeButton} onClick={() => dialog.current?.close()}>
             {{ idle: 'Cancel', busy: 'Stop', done: 'Close' }[state]}
           </button>
           {state !== 'done' && (
