@@ -19,14 +19,14 @@ export type RawConnection = {
 
 /** Reports refusals, at most once a minute for each peer and cause. */
 export class RefusalReporter {
-  readonly #report: (peer: string, reason: string) => void
+  readonly #report: (peer: string | undefined, reason: string) => void
   readonly #loggedAt = new Map<string, number>()
 
-  constructor(report: (peer: string, reason: string) => void) {
+  constructor(report: (peer: string | undefined, reason: string) => void) {
     this.#report = report
   }
 
-  report(peer: string, cause: string, reason: string): void {
+  report(peer: string | undefined, cause: string, reason: string): void {
     const key = `${peer} ${cause}`
     if (this.#loggedAt.has(key) || this.#loggedAt.size >= 1_000) return
     this.#loggedAt.set(key, performance.now())

@@ -1,0 +1,144 @@
+// Tests real transports whose peers have host names. A fake replaces the resolver of the operating system.
+
+import dns, { type LookupAddress } from 'node:dns'
+import { once } from 'node:events'
+import { createServer, isIP } from 'node:net'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { type Libp2pOptions, Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
+import { firstSeed, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { generatePeerKey } from '../../support/peer-keys.ts'
+import { freePorts } from '../../support/ports.ts'
+import { cluster } from '../cluster-ids.ts'
+import { RecordingNode } from '../transport-contract.ts'
+
+const dialTimeoutMs = 500
+const slowLookupMs = dialTimeoutMs + 200
+
+/** Answers lookups of `b.test`. A lookup fails if there is no address, and hangs if `delayMs` is infinite. */
+function fakeResolver(ips: readonly string[], delayMs = 0) {
+  const resolver = { ips, delayMs, lookups: 0 }
+  const realLookup = dns.lookup
+  const lookup = (
+    host: string,
+    options: dns.LookupAllOptions,
+    done: (error: Error | null, records: LookupAddress[]) => void,
+  ) => {
+    if (host !== 'b.test') return realLookup(host, options, done)
+    resolver.lookups += 1
+    const records = resolver.ips.map((address) => ({ address, family: isIP(address) }))
+    const error = records.length === 0 ? new Error('ENOTFOUND') : null
+    if (Number.isFinite(resolver.delayMs)) setTimeout(done, resolver.delayMs, error, records)
+  }
+  const spy = vi.spyOn(dns, 'lookup').mockImplementation(lookup as typeof dns.lookup)
+  onTestFinished(() => spy.mockRestore())
+  return resolver
+}
+
+/** Accepts connections at `[::1]:port`, and never answers. */
+async function muteServer(port: number) {
+  const counts = { closed: 0 }
+  const server = createServer((socket) => {
+    socket
+      .on('error', () => undefined)
+      .on('close', () => {
+        counts.closed += 1
+      })
+      .resume()
+  })
+  await once(server.listen(port, '::1'), 'listening')
+  onTestFinished(() => void server.close())
+  return counts
+}
+
+async function startNode(id: string, options: Pick<Libp2pOptions, 'listen' | 'initialPeerKeys'>) {
+  const key = await generatePeerKey()
+  const hello = { clusterId: cluster, id, incarnation: 1 }
+  const transport = new Libp2pTransport({ key, hello, addressDialTimeoutMs: dialTimeoutMs, ...options })
+  onTestFinished(() => transport.close())
+  const node = new RecordingNode({ transport, peer: { peer: key.peer, id, addresses: [] } })
+  await node.start([])
+  return node
+}
+
+/** Starts two nodes. Only a dials, because b knows no address of a. b has replaced its first key. */
+async function setUp(host = '/ip4/127.0.0.1') {
+  const port = await freePorts(1)
+  const name = `/dns4/b.test/tcp/${port}`
+  const listen = `${host}/tcp/${port}`
+  const seed = firstSeed('secret', { cluster: 'test', id: 'b' })
+  const firstKey = { id: 'b', p2p: name, peer: peerOfSeed(seed), seed: () => seed }
+  const a = await startNode('a', { listen: '/ip4/127.0.0.1/tcp/0', initialPeerKeys: [firstKey] })
+  const b = await startNode('b', { listen, initialPeerKeys: [firstKey] })
+  b.transport.setPeers([a.peer])
+  const dial = (...addresses: string[]) => a.transport.setPeers([{ ...b.peer, addresses }])
+  const connected = () => eventually('the connection', () => a.transport.isConnected(b.id), 10)
+  return { a, b, port, name, listen, firstKey, dial, connected }
+}
+
+test('a peer connects although each lookup takes longer than a dial may', async () => {
+  fakeResolver(['127.0.0.1'], slowLookupMs)
+  const { name, dial, connected } = await setUp()
+  dial(name)
+  await connected()
+})
+
+test('a /dns4/ name with only an IPv6 address connects', async () => {
+  fakeResolver(['::1'])
+  const { name, dial, connected } = await setUp('/ip6/::1')
+  dial(name)
+  await connected()
+})
+
+test('a node follows a name that moves, although each lookup outlives its dial', async () => {
+  const resolver = fakeResolver(['::1'], 200)
+  const { name, dial, connected } = await setUp()
+  dial(name)
+  await eventually('a second lookup', () => resolver.lookups >= 2)
+  resolver.ips = ['127.0.0.1']
+  await connected()
+})
+
+test('a lookup that keeps failing is reported once, and the peer connects when its name exists', async () => {
+  const resolver = fakeResolver([])
+  const { a, name, dial, connected } = await setUp()
+  dial(name)
+  await eventually('several lookups', () => resolver.lookups >= 3)
+  resolver.ips = ['127.0.0.1']
+  await connected()
+  expect(a.refusals).toEqual([
+    "cannot look up the peer b.test (ENOTFOUND): check the name and this machine's DNS servers.",
+  ])
+})
+
+test("while a lookup hangs, a node keeps dialling the peer's IP address and starts no second lookup", async () => {
+  const resolver = fakeResolver([], Infinity)
+  const { port, name, listen, dial, connected } = await setUp()
+  const mute = await muteServer(port)
+  dial(name, `/ip6/::1/tcp/${port}`)
+  await eventually('the end of a dial that gets no answer', () => mute.closed >= 1)
+  dial(name, listen)
+  await connected()
+  expect(resolver.lookups).toBe(1)
+})
+
+test('a transport closes while a lookup hangs, and rejects the request that waits for it', async () => {
+  const resolver = fakeResolver([], Infinity)
+  const { a, b, name, dial } = await setUp()
+  dial(name)
+  const request = a.transport.request(b.id, { type: 'whoAreYou' }, { signal: new AbortController().signal })
+  await eventually('the lookup', () => resolver.lookups === 1)
+  await Promise.all([expect(request).rejects.toThrow('stopping'), a.transport.close()])
+})
+
+test.each([
+  { fault: 'each lookup outlasts the request', ips: ['127.0.0.1'], delayMs: slowLookupMs },
+  { fault: 'its first address never answers', ips: ['::1', '127.0.0.1'], delayMs: 0 },
+])('a node with a replaced key can be asked by name although $fault (rule 10)', async ({ ips, delayMs }) => {
+  fakeResolver(ips, delayMs)
+  const { a, port, firstKey } = await setUp()
+  await muteServer(port)
+  const ask = () =>
+    a.transport.request(firstKey.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(dialTimeoutMs) })
+  await eventually(async () => expect(await ask()).toEqual({ type: 'done' }), { seconds: 10 })
+})
