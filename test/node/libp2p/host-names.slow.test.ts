@@ -35,7 +35,7 @@ function fakeResolver(ips: readonly string[], delayMs = 0) {
   return resolver
 }
 
-/** Accepts connections at `[::1]:port`, and never answers. */
+/** Accepts connections at `127.0.0.2:port`, and never answers. */
 async function muteServer(port: number) {
   const counts = { closed: 0 }
   const server = createServer((socket) => {
@@ -46,7 +46,7 @@ async function muteServer(port: number) {
       })
       .resume()
   })
-  await once(server.listen(port, '::1'), 'listening')
+  await once(server.listen(port, '127.0.0.2'), 'listening')
   onTestFinished(() => void server.close())
   return counts
 }
@@ -62,10 +62,10 @@ async function startNode(id: string, options: Pick<Libp2pOptions, 'listen' | 'in
 }
 
 /** Starts two nodes. Only a dials, because b knows no address of a. b has replaced its first key. */
-async function setUp(host = '/ip4/127.0.0.1') {
+async function setUp() {
   const port = await freePorts(1)
   const name = `/dns4/b.test/tcp/${port}`
-  const listen = `${host}/tcp/${port}`
+  const listen = `/ip4/127.0.0.1/tcp/${port}`
   const seed = firstSeed('secret', { cluster: 'test', id: 'b' })
   const firstKey = { id: 'b', p2p: name, peer: peerOfSeed(seed), seed: () => seed }
   const a = await startNode('a', { listen: '/ip4/127.0.0.1/tcp/0', initialPeerKeys: [firstKey] })
@@ -84,14 +84,15 @@ test('a peer connects although each lookup takes longer than a dial may', async 
 })
 
 test('a /dns4/ name with only an IPv6 address connects', async () => {
-  fakeResolver(['::1'])
-  const { name, dial, connected } = await setUp('/ip6/::1')
+  // A mapped address works on machines without an IPv6 interface too.
+  fakeResolver(['::ffff:7f00:1'])
+  const { name, dial, connected } = await setUp()
   dial(name)
   await connected()
 })
 
 test('a node follows a name that moves, although each lookup outlives its dial', async () => {
-  const resolver = fakeResolver(['::1'], 200)
+  const resolver = fakeResolver(['127.0.0.2'], 200)
   const { name, dial, connected } = await setUp()
   dial(name)
   await eventually('a second lookup', () => resolver.lookups >= 2)
@@ -115,7 +116,7 @@ test("while a lookup hangs, a node keeps dialling the peer's IP address and star
   const resolver = fakeResolver([], Infinity)
   const { port, name, listen, dial, connected } = await setUp()
   const mute = await muteServer(port)
-  dial(name, `/ip6/::1/tcp/${port}`)
+  dial(name, `/ip4/127.0.0.2/tcp/${port}`)
   await eventually('the end of a dial that gets no answer', () => mute.closed >= 1)
   dial(name, listen)
   await connected()
@@ -133,11 +134,12 @@ test('a transport closes while a lookup hangs, and rejects the request that wait
 
 test.each([
   { fault: 'each lookup outlasts the request', ips: ['127.0.0.1'], delayMs: slowLookupMs },
-  { fault: 'its first address never answers', ips: ['::1', '127.0.0.1'], delayMs: 0 },
+  { fault: 'its first address never answers', ips: ['127.0.0.2', '127.0.0.1'], delayMs: 0 },
 ])('a node with a replaced key can be asked by name although $fault (rule 10)', async ({ ips, delayMs }) => {
   fakeResolver(ips, delayMs)
   const { a, port, firstKey } = await setUp()
   await muteServer(port)
+  a.transport.setPeers([{ id: 'b', peer: firstKey.peer, addresses: [firstKey.p2p] }])
   const ask = () =>
     a.transport.request(firstKey.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(dialTimeoutMs) })
   await eventually(async () => expect(await ask()).toEqual({ type: 'done' }), { seconds: 10 })
