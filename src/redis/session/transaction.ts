@@ -3,6 +3,8 @@
 // The queued commands that use keys run as one script. The other queued commands need the connection, so they
 // run on this thread after the script has succeeded.
 
+import { realClock } from '../../runtime/clock.ts'
+import { TimeSlice } from '../../runtime/yielding.ts'
 import { maxScriptKeys } from '../../store/model/bounds.ts'
 import { parseDatabaseNumber } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
@@ -145,11 +147,14 @@ export class Transaction {
     const scriptReplyBytes = output.size
     const replies: RedisReply[] = []
     let keylessReplyBytes = 0
+    const timeSlice = new TimeSlice(realClock, this.#client.waitOptions().signal)
     for (const command of queuedCommands) {
       if (runsInTransactionScript(command)) replies.push(scriptReplies.next().value ?? null)
       else if (keylessReplyBytes > maxKeylessReplyBytes && command.name !== 'SELECT')
         replies.push(replyTooLargeError)
       else {
+        // A pause leaves the transaction atomic, because all its commands on keys have run.
+        if (timeSlice.isOver) await timeSlice.yield()
         const encodedReply = encodeReply(
           await handleCommand(command).catch(errorReply),
           this.#client.respVersion,

@@ -7,6 +7,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { commandTable } from '../../../src/redis/commands/table.ts'
 import { RedisServer } from '../../../src/redis/server.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { createService } from '../../../src/service/service.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bootstrapRecord, secrets } from '../../support/bootstrap.ts'
@@ -61,7 +62,7 @@ async function serve({ msPerAnswer = 1 } = {}) {
         return work().then(resolve, reject)
       })
     })
-  return { node, server, logger, answers, executed, pause, open, duringPauseAfter }
+  return { node, service, server, logger, answers, executed, pause, open, duringPauseAfter }
 }
 
 const script = 'return(1)'
@@ -161,6 +162,18 @@ describe('a pipeline lets other clients be served', () => {
     expect(pause).toHaveBeenCalledTimes(19)
   })
 
+  it('while EXEC answers the commands without keys', async () => {
+    const { open, pause } = await serve()
+    const client = await open()
+    await client.pipeline(['MULTI', ...times(60, 'INFO')])
+    // Those commands are no answers of their own, so each look at the clock takes a millisecond.
+    let now = realClock.monotonic()
+    replaceInRealClock({ monotonic: () => ++now })
+    pause.mockClear()
+    expect(await client.send('EXEC')).toHaveLength(61)
+    expect(pause.mock.calls.length).toBeGreaterThanOrEqual(10)
+  })
+
   it('even if it has only blank lines', async () => {
     const { open, pause } = await serve({ msPerAnswer: 10 })
     const client = await open()
@@ -196,6 +209,19 @@ describe('between two commands of a pipeline', () => {
       '$1',
       '+OK',
     ])
+  })
+
+  it('many messages arrive, and UNSUBSCRIBE releases their memory', async () => {
+    const { service, open, duringPauseAfter } = await serve()
+    const [client, writer] = await Promise.all([open(), open()])
+    const retainedBytes = () => service.budget.sessions.queueLevel.size
+    await client.send('SUBSCRIBE __keyevent@0__:set')
+    const written = duringPauseAfter('PING', async () => {
+      await writer.send(['MSET', ...times(100, 'k'.repeat(1000)).flatMap((key, at) => [key + at, '1'])])
+      await eventually(() => expect(retainedBytes()).toBeGreaterThan(100_000))
+    })
+    await Promise.all([written, client.pipeline([...times(10, 'PING'), 'UNSUBSCRIBE'])])
+    await eventually(() => expect(retainedBytes()).toBe(0))
   })
 
   it('a tracked key changes, and is invalidated after the reply with its old value', async () => {
