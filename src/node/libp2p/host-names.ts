@@ -9,11 +9,11 @@ import { promisify } from 'node:util'
 import { raceWithAbort } from '../../runtime/abort.ts'
 
 /**
- * How long a dial waits for a lookup, in milliseconds. With another address to try, it waits only as long as a
- * healthy name server needs, because that other address may be outdated. Without one the wait ends too, because
+ * How long a dial waits for a lookup, in milliseconds. It hardly waits if the peer also has an IP address. It
+ * waits longer before it uses an earlier answer, which may be outdated. Without either the wait ends too, because
  * the peer may be given a new address meanwhile.
  */
-const lookupWaitMs = { withAlternative: 100, withoutAlternative: 3_000 }
+const lookupWaitMs = { withAlternative: 100, withEarlierAnswer: 1_000, withoutAlternative: 3_000 }
 
 /** Whether a multiaddr begins with `/dns/`, `/dns4/` or `/dns6/`. */
 export function hasHostName(address: string): boolean {
@@ -45,10 +45,8 @@ export class HostNames {
       this.#runningLookups.get(address) ??
       this.#lookUp(address).finally(() => this.#runningLookups.delete(address))
     this.#runningLookups.set(address, lookup)
-    const waitMs =
-      hasAlternative || this.#answers.has(address)
-        ? lookupWaitMs.withAlternative
-        : lookupWaitMs.withoutAlternative
+    let waitMs = this.#answers.has(address) ? lookupWaitMs.withEarlierAnswer : lookupWaitMs.withoutAlternative
+    if (hasAlternative) waitMs = lookupWaitMs.withAlternative
     const timeout = Promise.withResolvers<void>()
     const timer = setTimeout(timeout.resolve, waitMs)
     await raceWithAbort(Promise.race([lookup, timeout.promise]), signal).finally(() => clearTimeout(timer))
@@ -61,11 +59,10 @@ export class HostNames {
   }
 
   async #lookUp(address: string): Promise<void> {
-    const [, protocol, host = '', , port] = address.split('/')
-    // The protocol only chooses the order, because `trivet init` writes `/dns4/` for IPv6-only hosts too.
-    const order = protocol === 'dns6' ? 'ipv6first' : 'ipv4first'
+    // The protocol does not choose the family, because `trivet init` writes `/dns4/` for IPv6-only hosts too.
+    const [, , host = '', , port] = address.split('/')
     try {
-      const records = await promisify(dns.lookup)(host, { all: true, hints: dns.ADDRCONFIG, order })
+      const records = await promisify(dns.lookup)(host, { all: true, hints: dns.ADDRCONFIG })
       const found = records.map((record) => `/ip${record.family}/${record.address}/tcp/${port}`)
       const stillValid = [...(this.#answers.get(address) ?? [])].filter((known) => found.includes(known))
       this.#answers.set(address, new Set([...stillValid, ...found]))

@@ -4,8 +4,10 @@ import dns, { type LookupAddress } from 'node:dns'
 import { once } from 'node:events'
 import { createServer, isIP } from 'node:net'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { HostNames } from '../../../src/node/libp2p/host-names.ts'
 import { type Libp2pOptions, Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { firstSeed, peerOfSeed } from '../../../src/node/libp2p/peer-key.ts'
+import { UnansweredError } from '../../../src/node/transport.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
 import { freePorts } from '../../support/ports.ts'
@@ -36,9 +38,10 @@ function fakeResolver(ips: readonly string[], delayMs = 0) {
 }
 
 /** Accepts connections at `127.0.0.2:port`, and never answers. */
-async function muteServer(port: number) {
+async function muteServer(port: number, onConnection = () => {}) {
   const counts = { closed: 0 }
   const server = createServer((socket) => {
+    onConnection()
     socket
       .on('error', () => undefined)
       .on('close', () => {
@@ -91,7 +94,7 @@ test('a /dns4/ name with only an IPv6 address connects', async () => {
   await connected()
 })
 
-test('a node follows a name that moves, although each lookup outlives its dial', async () => {
+test('a node follows a name that moves', async () => {
   const resolver = fakeResolver(['127.0.0.2'], 200)
   const { name, dial, connected } = await setUp()
   dial(name)
@@ -116,11 +119,14 @@ test("while a lookup hangs, a node keeps dialling the peer's IP address and star
   const resolver = fakeResolver([], Infinity)
   const { port, name, listen, dial, connected } = await setUp()
   const mute = await muteServer(port)
+  const resolve = vi.spyOn(HostNames.prototype, 'resolve')
+  onTestFinished(() => resolve.mockRestore())
   dial(name, `/ip4/127.0.0.2/tcp/${port}`)
   await eventually('the end of a dial that gets no answer', () => mute.closed >= 1)
   dial(name, listen)
   await connected()
   expect(resolver.lookups).toBe(1)
+  expect(resolve).toHaveBeenCalledWith(name, expect.objectContaining({ hasAlternative: true }))
 })
 
 test('a transport closes while a lookup hangs, and rejects the request that waits for it', async () => {
@@ -133,14 +139,32 @@ test('a transport closes while a lookup hangs, and rejects the request that wait
 })
 
 test.each([
-  { fault: 'each lookup outlasts the request', ips: ['127.0.0.1'], delayMs: slowLookupMs },
-  { fault: 'its first address never answers', ips: ['127.0.0.2', '127.0.0.1'], delayMs: 0 },
-])('a node with a replaced key can be asked by name although $fault (rule 10)', async ({ ips, delayMs }) => {
-  fakeResolver(ips, delayMs)
+  { fault: 'each lookup outlasts the request', ips: ['127.0.0.1'], delayMs: 2500, timeoutMs: 2000 },
+  {
+    fault: 'its first address never answers',
+    ips: ['127.0.0.2', '127.0.0.1'],
+    delayMs: 0,
+    timeoutMs: dialTimeoutMs,
+  },
+])(
+  'a node with a replaced key can be asked by name although $fault (rule 10)',
+  async ({ ips, delayMs, timeoutMs }) => {
+    fakeResolver(ips, delayMs)
+    const { a, port, firstKey } = await setUp()
+    await muteServer(port)
+    a.transport.setPeers([{ id: 'b', peer: firstKey.peer, addresses: [firstKey.p2p] }])
+    const ask = () =>
+      a.transport.request(firstKey.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(timeoutMs) })
+    await eventually(async () => expect(await ask()).toEqual({ type: 'done' }), { seconds: 20 })
+  },
+)
+
+test('a node with a replaced key does not count as absent while its other addresses are dialled (rule 10)', async () => {
+  fakeResolver(['127.0.0.1', '127.0.0.2'])
   const { a, port, firstKey } = await setUp()
-  await muteServer(port)
+  const aborter = new AbortController()
+  await muteServer(port, () => aborter.abort())
   a.transport.setPeers([{ id: 'b', peer: firstKey.peer, addresses: [firstKey.p2p] }])
-  const ask = () =>
-    a.transport.request(firstKey.peer, { type: 'whoAreYou' }, { signal: AbortSignal.timeout(dialTimeoutMs) })
-  await eventually(async () => expect(await ask()).toEqual({ type: 'done' }), { seconds: 10 })
+  const request = a.transport.request(firstKey.peer, { type: 'whoAreYou' }, { signal: aborter.signal })
+  await expect(request).rejects.toBeInstanceOf(UnansweredError)
 })

@@ -45,7 +45,7 @@ test('the answer of a slow lookup serves later dials, until the next lookup repl
   await resolve()
   for (const ip of ['127.0.0.1', '127.0.0.2']) {
     await finish(ip)
-    expect(await resolve()).toEqual({ addresses: [`/ip4/${ip}/tcp/1`], waitedMs: 100 })
+    expect(await resolve()).toEqual({ addresses: [`/ip4/${ip}/tcp/1`], waitedMs: 1_000 })
   }
   await finish()
   expect((await resolve()).addresses).toEqual([])
