@@ -102,7 +102,7 @@ const scenarios = {
     const aborted = assert.rejects(store.get('other', { signal: aborter.signal }))
     await arrived.promise
     aborter.abort()
-    assert.equal((await Promise.all([store.getText(key), aborted, timeOutReads(1)]))[0], '1')
+    assert.equal((await Promise.all([store.getText(key), aborted, timeOutReads(2)]))[0], '1')
     assert.equal(frontEnd.connections[0]?.destroyed, false)
   },
 
@@ -113,6 +113,23 @@ const scenarios = {
     frontEnd.uploadBytesPerSecond = 170_000
     void arrived.promise.then(() => timeOutReads(5))
     await store.set(key, new Uint8Array(1024 * 1024))
+    assert.equal(frontEnd.connections[0]?.destroyed, false)
+  },
+
+  async stalledListing() {
+    const { frontEnd, store, key, timeOutReads } = await begin()
+    const { beforeForwarding } = frontEnd
+    const stalled = new Promise<() => void>((resolve) => {
+      frontEnd.beforeForwarding = () => new Promise<void>(resolve)
+    })
+    const listing = Array.fromAsync(store.entries({ prefix: key }))
+    const resume = await stalled
+    frontEnd.beforeForwarding = beforeForwarding
+    // After this response, the listing is no longer the first unanswered request.
+    await store.get(key)
+    await timeOutReads(6)
+    resume()
+    assert.equal((await listing).length, 1)
     assert.equal(frontEnd.connections[0]?.destroyed, false)
   },
 

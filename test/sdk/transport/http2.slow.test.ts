@@ -11,6 +11,7 @@ const titles: Record<ScenarioName, string> = {
   silence: 'calls and a watch leave a silent connection, and an increment counts once',
   slowResponse: 'a response that takes 4 s is not cut off when other calls abort or time out',
   slowUpload: 'an upload of 1 MiB on a slow link is not cut off when the calls behind it time out',
+  stalledListing: 'a listing at a stalled node is not cut off when later calls time out',
   liveWatch: 'a connection that delivers events stays open after a call has timed out',
   shared: 'a connection that the application also uses stays open',
   sharedBeforeConnect: 'a connection that the application used before the first client stays open',
