@@ -18,7 +18,7 @@ function runCheck(args: readonly string[], failing = 'nothing') {
   onTestFinished(() => rmSync(directory, { recursive: true }))
   cpSync(join(root, '.ci/run'), join(directory, '.ci/run'))
   for (const program of ['npm', 'npx', '.ci/install'])
-    writeFileSync(join(directory, program), `#!/bin/sh\ncase "$*" in *" ${failing}") exit 1 ;; esac\n`, {
+    writeFileSync(join(directory, program), `#!/bin/sh\ncase " $*" in *" ${failing}") exit 1 ;; esac\n`, {
       mode: 0o755,
     })
   // At the idle priority, a stage could wait long for the other tests.
@@ -48,6 +48,11 @@ it('the GitHub workflow has a job for each stage of both checks', () => {
   const long = matrix.stage.filter((name) => !matrix.exclude.some(({ stage }) => stage === name))
   expect(runCheck([]).stages).toEqual(matrix.stage)
   expect(runCheck(['full']).stages).toEqual([...matrix.stage, ...long.map((name) => `full-${name}`)])
+})
+
+it('only the release check installs Firefox and WebKit', () => {
+  expect(runCheck([], '--browsers').status).toBe(0)
+  expect(runCheck(['tools', 'full-browser'], '--browsers').status).toBe(1)
 })
 
 it.each([

@@ -2,6 +2,7 @@
 // implementation must pass.
 
 import { connect } from '../../../src/sdk/index.ts'
+import { cancellationOf, createFetchExchange, type Fetch } from '../../../src/sdk/transport/exchange.ts'
 import { scenarios } from '../../sdk/scenarios/scenarios.ts'
 
 export type Asked = {
@@ -65,6 +66,43 @@ async function repeat({ endpoints, token }: Omit<Asked, 'name'>): Promise<void> 
   }
 }
 
+/** Runs an example of the manual, whose user has signed in with `jwt`. Resolves with the lines that it logs. */
+async function runExample(url: string, jwt: string): Promise<readonly string[]> {
+  const lines: string[] = []
+  Object.assign(globalThis, { auth: { getIdToken: async () => jwt } })
+  Object.assign(console, { log: (line: string) => lines.push(line) })
+  await import(url)
+  return lines
+}
+
+/** Requests a stream as a watch does, and ends it after the first chunk. */
+async function endWatch(url: string, send: Fetch = fetch): Promise<void> {
+  const { stream } = await createFetchExchange(send)(url, {
+    method: 'GET',
+    headers: { Accept: 'text/event-stream' },
+    body: undefined,
+    cancellation: cancellationOf(new AbortController().signal),
+    onHeaders: () => {},
+    streamsResponse: true,
+  })
+  const reader = stream?.getReader()
+  await reader?.read()
+  // Not awaited, because a cancel may wait for the clones of the response.
+  void reader?.cancel()
+}
+
+/** Ends a watch whose response a logger has cloned, and then lets the site finish. Resolves with the clone's text. */
+async function logEndedWatch(): Promise<string | undefined> {
+  let clonedText: Promise<string> | undefined
+  await endWatch('/logged', async (url, init) => {
+    const response = await fetch(url, init)
+    clonedText = response.clone().text()
+    return response
+  })
+  await fetch('/finish')
+  return await clonedText
+}
+
 /** The global functions that the page exposes to the test. */
 export type PageGlobals = {
   readonly follow: typeof follow
@@ -72,7 +110,7 @@ export type PageGlobals = {
   readonly repeat: typeof repeat
 }
 
-Object.assign(globalThis, { run, follow, call, repeat })
+Object.assign(globalThis, { run, follow, call, repeat, runExample, endWatch, logEndedWatch })
 
 /** The part of a web worker's global object that this file uses. Node's types do not declare it. */
 type WorkerScope = {

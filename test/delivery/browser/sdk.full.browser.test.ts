@@ -2,43 +2,27 @@
 // a web worker.
 
 import { createHash } from 'node:crypto'
-import { once } from 'node:events'
-import { createServer, type Server } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
-import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { scenarios } from '../../sdk/scenarios/scenarios.ts'
 import { type RestCluster, startRestCluster } from '../../support/rest-cluster.ts'
 import type { Asked, PageGlobals } from './page.ts'
+import { type Site, startSite } from './site.ts'
 
 /** The Chromium executable. The default is the path of Debian's package. */
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
 
 const token = 'the-secret-of-the-admin-0123456789'
 
-let site: Server
+let site: Site
 let nodes: RestCluster
 let browser: Browser
 let page: Page
 
 beforeAll(async () => {
-  const script = await bundled()
-  // The Content-Security-Policy omits `unsafe-eval`, because the codec must work without generating code.
-  const policy = "default-src 'self'; connect-src *"
-  site = createServer((request, response) => {
-    const isScript = request.url === '/page.js'
-    response.writeHead(200, {
-      'Content-Type': isScript ? 'text/javascript' : 'text/html',
-      'Content-Security-Policy': policy,
-    })
-    response.end(isScript ? script : '<!doctype html><script src="/page.js" type="module"></script>')
-  })
-  site.listen(0, '127.0.0.1')
-  await once(site, 'listening')
-  const origin = `http://127.0.0.1:${(site.address() as AddressInfo).port}`
+  site = await startSite()
+  const { origin } = site
   nodes = await startRestCluster({
     seed: 11,
     api: { origins: [origin] },
@@ -63,15 +47,8 @@ beforeAll(async () => {
 afterAll(async () => {
   await browser.close()
   await nodes[Symbol.asyncDispose]()
-  site.close()
+  site[Symbol.dispose]()
 })
-
-async function bundled(): Promise<string> {
-  const input = join(import.meta.dirname, 'page.ts')
-  const bundle = await rolldown({ input, platform: 'browser' })
-  const { output } = await bundle.generate({ format: 'esm' })
-  return output[0].code
-}
 
 function asked(name: string): Asked {
   return { endpoints: nodes.apis.map(({ address }) => address.url), token, name }

@@ -1,0 +1,23 @@
+// Tests the SDK and the dashboard where the engines of browsers differ. WebKitGTK stands in for Safari.
+
+import { beforeAll, describe } from 'vitest'
+import { focusTests, walkTests } from './engines/dashboard.ts'
+import { fileTests } from './engines/files.ts'
+import { scenarioTests, sdkTests } from './engines/sdk.ts'
+import { start } from './engines/session.ts'
+
+beforeAll(async () => {
+  await import('../../../scripts/build-dashboard.ts')
+})
+
+describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
+  beforeAll(() => start(engine))
+  // The other files of this folder cover these in Chromium.
+  if (engine !== 'Chromium') {
+    describe('the scenarios', scenarioTests)
+    describe('the dashboard', walkTests)
+  }
+  describe('the SDK', () => sdkTests(engine))
+  describe('the focus', focusTests)
+  describe("a key's panel", fileTests)
+})
