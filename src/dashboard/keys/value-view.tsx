@@ -112,5 +112,18 @@ function Picture({
     setUrl(objectUrl)
     return () => URL.revokeObjectURL(objectUrl)
   }, [value, type])
-  return url === undefined ? null : <img class="value" src={url} alt={`The value of ${name}`} />
+  if (url === undefined) return null
+  // The URL must not outlive the load. If the user opened it in a tab, the script of an SVG would run in the
+  // dashboard's origin, where it could ask the other tabs for their token.
+  const revokeUrl = (): void => URL.revokeObjectURL(url)
+  return (
+    <img
+      key={url}
+      class="value"
+      src={url}
+      alt={`The value of ${name}`}
+      onLoad={revokeUrl}
+      onError={revokeUrl}
+    />
+  )
 }
