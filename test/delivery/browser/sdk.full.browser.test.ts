@@ -38,7 +38,8 @@ beforeAll(async () => {
       ],
     },
   })
-  browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+  const args = ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost']
+  browser = await chromium.launch({ executablePath, args })
   page = await browser.newPage()
   await page.goto(origin)
   await page.waitForFunction(() => 'run' in globalThis)

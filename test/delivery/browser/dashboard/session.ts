@@ -44,7 +44,8 @@ export async function start(): Promise<void> {
   const leader = await nodes.cluster.leader()
   const follower = nodes.cluster.ids.findIndex((id) => id !== leader)
   origin = nodes.apis[follower]?.address.url ?? ''
-  browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+  const args = ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost']
+  browser = await chromium.launch({ executablePath, args })
   page = await open(token)
 }
 

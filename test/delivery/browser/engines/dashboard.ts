@@ -30,19 +30,21 @@ const textByPage = {
   Stores: 'files',
   Tokens: 'reader',
   Members: 'follower',
-  Usage: 'Total writes',
+  Usage: 'Writes/s',
   Audit: 'files',
 }
 
 const layoutFaults = `() => {
-  const { scrollWidth, clientWidth } = document.documentElement
+  const overflowing = [...document.querySelectorAll('html, header, main, .card')].filter(
+    ({ scrollWidth, clientWidth }) => scrollWidth > clientWidth,
+  )
   const hugeIcons = [...document.querySelectorAll('svg, img:not(.value)')].filter((icon) => {
     const { width, height } = icon.getBoundingClientRect()
     return width > 64 && height > 64
   })
   return [
     ...hugeIcons.map((icon) => 'a huge icon: ' + icon.getAttribute('class')),
-    ...(scrollWidth > clientWidth ? ['an overflow to ' + scrollWidth + ' pixels'] : []),
+    ...overflowing.map(({ localName, className }) => 'an overflow: ' + localName + ' ' + className),
   ]
 }`
 
