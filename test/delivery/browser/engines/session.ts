@@ -136,6 +136,7 @@ export function pageErrors(): Promise<readonly string[]> {
 
 export async function logIn(secret: string): Promise<void> {
   await loadDashboard()
+  await shows('Log in')
   await (await find('//input[@type="password"]')).sendKeys(secret)
   await press('Log in')
   await shows('Log out')
