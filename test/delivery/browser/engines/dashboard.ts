@@ -35,7 +35,7 @@ const textByPage = {
 }
 
 const layoutFaults = `() => {
-  const overflowing = [...document.querySelectorAll('html, header, main, .card')].filter(
+  const overflowing = [...document.querySelectorAll('html, header, main, .card, :has(> table)')].filter(
     ({ scrollWidth, clientWidth }) => scrollWidth > clientWidth,
   )
   const hugeIcons = [...document.querySelectorAll('svg, img:not(.value)')].filter((icon) => {
