@@ -148,6 +148,8 @@ export function focusTests(): void {
     await press('Tokens')
     await press('New token')
     await hasFocus('Name')
+    // Create fails until the dialog has loaded the stores.
+    await find('//dialog//option[contains(., "shop")]')
     await type('checkout', Key.ENTER)
     await hasFocus('Copy')
     await press('Done')
