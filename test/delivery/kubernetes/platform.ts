@@ -1,5 +1,6 @@
 // Simulates what a cloud platform provides around the chart: object storage, and assigned user ids.
 
+import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { mkdtemp, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -34,6 +35,17 @@ export async function assignUserIds({ namespace }: Installation): Promise<void> 
     { ...common, kind: 'MutatingAdmissionPolicyBinding', spec: { policyName: namespace } },
   ]
   await create(...items)
+  // The API server loads a policy only after a moment. An earlier pod would get no id, and could not use its volume.
+  const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
+  const spec = {
+    securityContext: { runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } },
+    containers: [{ name: 'probe', image: 'none', securityContext }],
+  }
+  await until('the policy for user ids', async () => {
+    const pod = await $`kubectl --namespace ${namespace} run probe --image none --dry-run=server --output json
+      --overrides ${JSON.stringify({ spec })}`
+    assert.equal(JSON.parse(pod).spec.securityContext.fsGroup, assignedId)
+  })
 }
 
 /**
