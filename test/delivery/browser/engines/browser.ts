@@ -10,6 +10,7 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Builder, type WebDriver } from 'selenium-webdriver'
+import { raceWithAbort } from '../../../../src/runtime/abort.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { freePorts } from '../../../support/ports.ts'
 
@@ -49,7 +50,13 @@ const chromiumFlags = [
   ...(process.getuid?.() === 0 ? ['--no-sandbox'] : []),
 ]
 
-export async function startBrowser(engine: Engine): Promise<Browser> {
+/** WebKit's MiniBrowser crashes in about one of a hundred starts, before any page. Its driver then waits for ever. */
+export function startBrowser(engine: Engine): Promise<Browser> {
+  if (engine !== 'WebKit') return startOnce(engine, 90_000)
+  return startOnce(engine, 15_000).catch(() => startOnce(engine, 60_000))
+}
+
+async function startOnce(engine: Engine, timeoutMs: number): Promise<Browser> {
   await using stack = new AsyncDisposableStack()
   const home = await mkdtemp(join(tmpdir(), 'home-'))
   const downloads = join(home, 'downloads')
@@ -75,11 +82,12 @@ export async function startBrowser(engine: Engine): Promise<Browser> {
   await launch(stack, program, [`--port=${port}`, ...flags], { env, stdio: 'ignore' })
   const url = `http://127.0.0.1:${port}`
   await eventually(async () => void (await (await fetch(`${url}/status`)).text()))
-  const driver = await new Builder()
+  const session = new Builder()
     .disableEnvironmentOverrides()
     .usingServer(url)
     .withCapabilities({ ...capabilities, proxy: await startRefusingProxy(stack) })
     .build()
+  const driver = await raceWithAbort(Promise.resolve(session), AbortSignal.timeout(timeoutMs))
   stack.defer(() => driver.quit())
   await driver.manage().setTimeouts({ script: 60_000, pageLoad: 30_000 })
   const started = stack.move()
