@@ -76,18 +76,24 @@ async function exchange(
 
 /**
  * Sends the same request to two servers, and expects the same response. The second server is forced to read
- * it with `node:http`.
+ * it with `node:http`. `mask` hides further parts of both responses.
  */
 async function expectSameResponse(
   fastServer: ApiFixture,
   nodeHttpServer: ApiFixture,
   request: string,
+  mask = (response: string) => response,
 ): Promise<void> {
   const [one, other] = await Promise.all([
     exchange(fastServer, request, 'either way'),
     exchange(nodeHttpServer, request, 'node:http'),
   ])
-  expect(one, JSON.stringify(request.slice(0, 500))).toBe(other)
+  expect(mask(one), JSON.stringify(request.slice(0, 500))).toBe(mask(other))
+}
+
+/** For concurrent requests, because each server applies the writes among them at its own pace. */
+function maskIndex(response: string): string {
+  return response.replace(/^Trivet-Index: \d+$/gm, 'Trivet-Index: ...')
 }
 
 test('the fast path, which bypasses node:http, answers a GET and a PUT with the same bytes as node:http', async () => {
@@ -213,7 +219,9 @@ test('a server with the HTTP fast path answers unusual requests exactly as plain
   ]
   const parsed = countParsed()
   const onDistinctKeys = requests.map((request, n) => request.replace('/keys/k', `/keys/k${n}`))
-  await Promise.all(onDistinctKeys.map((request) => expectSameResponse(fastServer, nodeHttpServer, request)))
+  await Promise.all(
+    onDistinctKeys.map((request) => expectSameResponse(fastServer, nodeHttpServer, request, maskIndex)),
+  )
   expect(parsed()).toBeGreaterThan(2 * requests.length)
 })
 
@@ -233,7 +241,7 @@ test('a request with one corrupted byte gets the same response from the fast pat
     return changed(request)
   }).values()
   const worker = async (): Promise<void> => {
-    for (const request of requests) await expectSameResponse(fastServer, nodeHttpServer, request)
+    for (const request of requests) await expectSameResponse(fastServer, nodeHttpServer, request, maskIndex)
   }
   await Promise.all(Array.from({ length: 16 }, worker))
 })
