@@ -1,16 +1,17 @@
 // Splits long work into slices, and yields to the event loop between them (`safety.md`, rule 22).
 //
 // Without yields, a leader that worked on one request for a second would lose its leadership, and the other
-// clients of a thread would wait. There are three policies:
+// clients of a thread would wait. There are four policies:
 //
 // | policy            | a slice ends                              | used for                          |
 // | ----------------- | ----------------------------------------- | --------------------------------- |
 // | `TimeSlice`       | after 5 ms                                | apply, scans, batches for LevelDB |
 // | `forEachYielding` | after 5 ms, checked after every 256 items | the keys of a wide request        |
+// | `SharedTimeSlice` | after the caller's share of 5 ms          | Redis pipelines                   |
 // | `YieldQueue`      | where the caller waits in the queue       | large bodies, waking watchers     |
 //
 // The first two bound the slice of one caller, so ten callers can fill a turn of the event loop with ten
-// slices. A `YieldQueue` bounds the slices of all its callers together.
+// slices. The last two bound the slices of all their callers together.
 
 import { type Clock, realClock } from './clock.ts'
 
@@ -83,7 +84,11 @@ export class TimeSlice {
 
   /** Whether the slice has used its time, so that the caller should yield. */
   get isOver(): boolean {
-    return this.#clock.monotonic() - this.#startedAt > sliceMs
+    return this.#clock.monotonic() - this.#startedAt > this.lengthMs
+  }
+
+  protected get lengthMs(): number {
+    return sliceMs
   }
 
   /** Like `isOver`, after a step that has processed `bytes`. It reads the clock only after enough work. */
@@ -157,6 +162,27 @@ export function forEachYielding<Item>(
 }
 
 // ── slices of many callers ───────────────────────────────────────────────────────────────────────────────────────
+
+/**
+ * A time slice that is divided evenly among all its users on this thread that wait for the next turn. So a turn
+ * has about one slice of their work, or one step of each if that is more.
+ */
+export class SharedTimeSlice extends TimeSlice {
+  static #waitingCount = 0
+
+  protected override get lengthMs(): number {
+    return sliceMs / (SharedTimeSlice.#waitingCount + 1)
+  }
+
+  override async yield(): Promise<void> {
+    SharedTimeSlice.#waitingCount += 1
+    try {
+      await super.yield()
+    } finally {
+      SharedTimeSlice.#waitingCount -= 1
+    }
+  }
+}
 
 /**
  * Resumes its callers in the order of their arrival, and only some of them in each turn of the event loop.

@@ -4,6 +4,7 @@ import {
   forEachYielding,
   hasMoreSteps,
   itemsPerStep,
+  SharedTimeSlice,
   TimeSlice,
   visitInSteps,
   YieldQueue,
@@ -122,4 +123,21 @@ describe('a yield queue', () => {
       expect(resumed).toEqual(turns.map((turn, caller) => [caller, turn]))
     },
   )
+})
+
+describe('a shared time slice', () => {
+  it('is divided among those who wait, and is whole again once they have resumed or were aborted', async () => {
+    const time = new ManualClock()
+    const slice = new SharedTimeSlice(time.clock)
+    const waits = [undefined, undefined, undefined, AbortSignal.abort()].map((signal) =>
+      new SharedTimeSlice(time.clock, signal).yield(),
+    )
+    time.now = 1
+    expect(slice.isOver).toBe(false)
+    time.now = 1.1
+    expect(slice.isOver).toBe(true)
+    expect((await Promise.allSettled(waits)).at(-1)?.status).toBe('rejected')
+    time.now = 5
+    expect(slice.isOver).toBe(false)
+  })
 })

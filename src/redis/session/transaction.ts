@@ -4,7 +4,7 @@
 // run on this thread after the script has succeeded.
 
 import { realClock } from '../../runtime/clock.ts'
-import { TimeSlice } from '../../runtime/yielding.ts'
+import { SharedTimeSlice } from '../../runtime/yielding.ts'
 import { maxScriptKeys } from '../../store/model/bounds.ts'
 import { parseDatabaseNumber } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
@@ -147,7 +147,7 @@ export class Transaction {
     const scriptReplyBytes = output.size
     const replies: RedisReply[] = []
     let keylessReplyBytes = 0
-    const timeSlice = new TimeSlice(realClock, this.#client.waitOptions().signal)
+    const timeSlice = new SharedTimeSlice(realClock, this.#client.waitOptions().signal)
     for (const command of queuedCommands) {
       if (runsInTransactionScript(command)) replies.push(scriptReplies.next().value ?? null)
       else if (keylessReplyBytes > maxKeylessReplyBytes && command.name !== 'SELECT')

@@ -156,10 +156,17 @@ describe('a pipeline lets other clients be served', () => {
     expect(pause).toHaveBeenCalled()
   })
 
-  it('after each command, if it has no token', async () => {
-    const { open, pause } = await serve({ msPerAnswer: 0 })
-    await (await open('PING')).pipeline(times(20, 'PING'))
-    expect(pause).toHaveBeenCalledTimes(19)
+  it.each([
+    ['with a token', undefined],
+    ['without a token', 'PING'],
+  ])('even beside many other pipelines, %s', async (_, login) => {
+    const { answers, open } = await serve()
+    const clients = await Promise.all(times(40, login).map(open))
+    await turn()
+    answers.takeMost()
+    await Promise.all(clients.map((client) => client.pipeline(times(30, 'CLIENT ID'))))
+    // With a whole slice for each connection, a turn would have six answers for each.
+    expect(answers.takeMost()).toBeLessThanOrEqual(3 * clients.length)
   })
 
   it('while EXEC answers the commands without keys', async () => {
