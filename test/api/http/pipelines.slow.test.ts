@@ -5,11 +5,12 @@ import { once } from 'node:events'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { basePath } from '../../../src/api/mattermost/target.ts'
 import { secrets } from '../../support/bootstrap.ts'
+import { hashOf } from '../../support/fake-node.ts'
 import { RawClient } from '../../support/http-client.ts'
 import { nameOf } from '../../support/openapi-requests.ts'
 import { AnswersPerTurn } from '../../support/turns.ts'
 import { ofRoutes, unmeasuredRoutes } from '../../system/worst-case/table.ts'
-import { revoke, startApiFixture } from '../api-fixture.ts'
+import { mint, revoke, startApiFixture } from '../api-fixture.ts'
 import { encodeSample, type Sent, sampleRequest, startOpenApiFixture } from '../openapi-fixture.ts'
 
 function onEachResponse(listener: () => void): void {
@@ -29,11 +30,13 @@ function requestText({ method, path, headers, body = '' }: Sent, token?: string)
 
 const lastRequest = requestText({ method: 'GET', path: '/livez', headers: { connection: 'close' } })
 
+const mattermostMethods = ['PUT', 'POST', 'GET', 'DELETE']
+
 /** `worst-case/table.test.ts` keeps the first two lists complete. */
 const routes = [
   ...Object.values(ofRoutes).flat(),
   ...unmeasuredRoutes,
-  ...['GET', 'PUT', 'POST', 'DELETE'].map((method) => `${method} ${basePath}/key`),
+  ...mattermostMethods.map((method) => `${method} ${basePath}/key`),
   'OPTIONS /v1/batch',
   'GET /nothing',
 ]
@@ -58,8 +61,29 @@ it.each([
     client.say(requestText(sent, token).repeat(10) + lastRequest)
     await once(client.socket, 'end')
     client.close()
+    expect.soft(client.heard.match(/HTTP\/1\.1 \d{3} /g), route).toHaveLength(11)
     // A request does not wait if the response before it was complete when it was parsed.
     expect.soft(answers.takeMost(), route).toBeOneOf([1, 2, 3])
+  }
+})
+
+it('a pipeline of a Mattermost app lets other clients be served', async () => {
+  const { node, raw } = await startApiFixture()
+  const secret = 'app-secret-of-the-tests-0123456789'
+  const principal = { type: 'app', app: 'todo', holder: { type: 'user', id: 'ann' } } as const
+  await mint(node, { name: 'ann', hash: hashOf(secret), principal })
+  const answers = new AnswersPerTurn()
+  onEachResponse(answers.count)
+  for (const method of mattermostMethods) {
+    const client = await raw()
+    const body = method === 'PUT' || method === 'POST' ? '{}' : ''
+    client.say(requestText({ method, path: `${basePath}/key`, body }, secret).repeat(10) + lastRequest)
+    await once(client.socket, 'end')
+    expect(
+      client.answers.filter(({ status }) => status === 200),
+      method,
+    ).toHaveLength(11)
+    expect(answers.takeMost(), method).toBeOneOf([1, 2, 3])
   }
 })
 
