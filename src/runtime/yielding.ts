@@ -11,7 +11,8 @@
 // | `YieldQueue`      | where the caller waits in the queue       | large bodies, waking watchers     |
 //
 // The first two bound the slice of one caller, so ten callers can fill a turn of the event loop with ten
-// slices. The last two bound the slices of all their callers together.
+// slices. Up to twenty callers share one `SharedTimeSlice`, and each further caller adds 0.25 ms. A `YieldQueue`
+// bounds the slices of all its callers together.
 
 import { type Clock, realClock } from './clock.ts'
 
@@ -163,15 +164,15 @@ export function forEachYielding<Item>(
 
 // ── slices of many callers ───────────────────────────────────────────────────────────────────────────────────────
 
-/**
- * A time slice that is divided evenly among all its users on this thread that wait for the next turn. So a turn
- * has about one slice of their work, or one step of each if that is more.
- */
+/** With a smaller share, a long `MULTI` on a busy thread would queue only one command in each turn. */
+const minShareMs = 0.25
+
+/** A time slice that is divided evenly among all its users on this thread that wait for the next turn. */
 export class SharedTimeSlice extends TimeSlice {
   static #waitingCount = 0
 
   protected override get lengthMs(): number {
-    return sliceMs / (SharedTimeSlice.#waitingCount + 1)
+    return Math.max(minShareMs, sliceMs / (SharedTimeSlice.#waitingCount + 1))
   }
 
   override async yield(): Promise<void> {

@@ -126,6 +126,17 @@ describe('a yield queue', () => {
 })
 
 describe('a shared time slice', () => {
+  it('lasts a quarter of a millisecond, however many others wait', async () => {
+    const time = new ManualClock()
+    const slice = new SharedTimeSlice(time.clock)
+    const waits = range(1000).map(() => new SharedTimeSlice(time.clock).yield())
+    time.now = 0.25
+    expect(slice.isOver).toBe(false)
+    time.now = 0.26
+    expect(slice.isOver).toBe(true)
+    await Promise.all(waits)
+  })
+
   it('is divided among those who wait, and is whole again once they have resumed or were aborted', async () => {
     const time = new ManualClock()
     const slice = new SharedTimeSlice(time.clock)

@@ -156,12 +156,15 @@ describe('a pipeline lets other clients be served', () => {
     expect(pause).toHaveBeenCalled()
   })
 
-  it.each([
-    ['with a token', undefined],
-    ['without a token', 'PING'],
-  ])('even beside many other pipelines, %s', async (_, login) => {
+  it('after each command, if it has no token', async () => {
+    const { open, pause } = await serve({ msPerAnswer: 0 })
+    await (await open('PING')).pipeline(times(20, 'PING'))
+    expect(pause).toHaveBeenCalledTimes(19)
+  })
+
+  it('even beside many other pipelines', async () => {
     const { answers, open } = await serve()
-    const clients = await Promise.all(times(40, login).map(open))
+    const clients = await Promise.all(Array.from({ length: 40 }, () => open()))
     await turn()
     answers.takeMost()
     await Promise.all(clients.map((client) => client.pipeline(times(30, 'CLIENT ID'))))
@@ -169,17 +172,24 @@ describe('a pipeline lets other clients be served', () => {
     expect(answers.takeMost()).toBeLessThanOrEqual(3 * clients.length)
   })
 
-  it('while EXEC answers the commands without keys', async () => {
-    const { open, pause } = await serve()
-    const client = await open()
-    await client.pipeline(['MULTI', ...times(60, 'INFO')])
-    // Those commands are no answers of their own, so each look at the clock takes a millisecond.
-    let now = realClock.monotonic()
-    replaceInRealClock({ monotonic: () => ++now })
-    pause.mockClear()
-    expect(await client.send('EXEC')).toHaveLength(61)
-    expect(pause.mock.calls.length).toBeGreaterThanOrEqual(10)
-  })
+  it.each([
+    { clientCount: 1, minPauses: 10 },
+    { clientCount: 10, minPauses: 200 },
+  ])(
+    'while EXEC answers the commands without keys, on $clientCount connections',
+    async ({ clientCount, minPauses }) => {
+      const { open, pause } = await serve()
+      const clients = await Promise.all(Array.from({ length: clientCount }, () => open()))
+      for (const client of clients) await client.pipeline(['MULTI', ...times(60, 'INFO')])
+      // Those commands are no answers of their own, so each look at the clock takes a millisecond.
+      let now = realClock.monotonic()
+      replaceInRealClock({ monotonic: () => ++now })
+      pause.mockClear()
+      for (const reply of await Promise.all(clients.map((client) => client.send('EXEC'))))
+        expect(reply).toHaveLength(61)
+      expect(pause.mock.calls.length).toBeGreaterThanOrEqual(minPauses)
+    },
+  )
 
   it('even if it has only blank lines', async () => {
     const { open, pause } = await serve({ msPerAnswer: 10 })
