@@ -92,6 +92,11 @@ export class TimeSlice {
     return sliceMs
   }
 
+  /** Moves the end of the slice, if less than `ms` of it is left. */
+  protected extendTo(ms: number): void {
+    this.#startedAt = Math.max(this.#startedAt, this.#clock.monotonic() + ms - this.lengthMs)
+  }
+
   /** Like `isOver`, after a step that has processed `bytes`. It reads the clock only after enough work. */
   isOverAfter(bytes: number): boolean {
     this.#bytesSinceClockCheck += stepOverheadBytes + bytes
@@ -167,9 +172,35 @@ export function forEachYielding<Item>(
 /** With a smaller share, a long `MULTI` on a busy thread would queue only one command in each turn. */
 const minShareMs = 0.25
 
+let turnId: symbol | undefined
+
+/** Returns a value that stays the same until the event loop has handled its pending network events. */
+function currentTurn(): symbol {
+  if (turnId === undefined) {
+    turnId = Symbol()
+    realClock.defer(() => {
+      turnId = undefined
+    })
+  }
+  return turnId
+}
+
 /** A time slice that is divided evenly among all its users on this thread that wait for the next turn. */
 export class SharedTimeSlice extends TimeSlice {
   static #waitingCount = 0
+  #renewedInTurn: symbol | undefined
+
+  /**
+   * Gives newly arrived work the smallest share, so that short work need not yield. Returns false, and does
+   * nothing, if the slice was already renewed in this turn of the event loop.
+   */
+  tryRenew(): boolean {
+    const turn = currentTurn()
+    if (turn === this.#renewedInTurn) return false
+    this.#renewedInTurn = turn
+    this.extendTo(minShareMs)
+    return true
+  }
 
   protected override get lengthMs(): number {
     return Math.max(minShareMs, sliceMs / (SharedTimeSlice.#waitingCount + 1))

@@ -3,7 +3,10 @@
 
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
+import { connect } from 'node:net'
+import { Duplex } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
+import { connect as connectTls } from 'node:tls'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { commandTable } from '../../../src/redis/commands/table.ts'
 import { RedisServer } from '../../../src/redis/server.ts'
@@ -15,11 +18,12 @@ import { leastCpuMs } from '../../support/cpu-time.ts'
 import { hashOf } from '../../support/fake-node.ts'
 import { listeningLogger } from '../../support/http-client.ts'
 import { RespClient, startNode } from '../../support/resp-client.ts'
+import { fileOf } from '../../support/tls-node.ts'
 import { AnswersPerTurn, replaceInRealClock } from '../../support/turns.ts'
 
 const times = <Item>(count: number, item: Item) => Array<Item>(count).fill(item)
 
-async function serve({ msPerAnswer = 1 } = {}) {
+async function serve({ msPerAnswer = 1, hasTls = false } = {}) {
   const node = await startNode()
   const service = createService({ node, limits: { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes } })
   const answers = new AnswersPerTurn()
@@ -37,6 +41,7 @@ async function serve({ msPerAnswer = 1 } = {}) {
   const server = await RedisServer.create({
     service,
     logger,
+    tls: hasTls ? { cert: fileOf('first', 'crt'), key: fileOf('first', 'key') } : undefined,
     metrics: { took, failed: onAnswer, timed() {} },
   })
   await server.listen({ host: '127.0.0.1', port: 0 })
@@ -149,11 +154,32 @@ describe('a pipeline lets other clients be served', () => {
     }
   })
 
-  it('even if each chunk from the socket takes less than a slice', async () => {
-    const { open, pause } = await serve()
-    const client = await open()
-    for (const chunk of times(5, times(2, 'CLIENT ID'))) await client.pipeline(chunk)
-    expect(pause).toHaveBeenCalled()
+  it.each([
+    { who: 'with a token', login: `AUTH ${secrets.admin}` },
+    { who: 'without a token', login: 'PING' },
+  ])('even if each command is a TLS record of its own, $who', async ({ login }) => {
+    const { server, answers } = await serve({ hasTls: true })
+    const tcp = connect(server.port, '127.0.0.1')
+    // The relay confirms each write at once, so that the records pile up in the corked socket.
+    const relay = new Duplex({
+      read() {},
+      write(record, _, done) {
+        tcp.write(record)
+        done()
+      },
+    })
+    tcp.on('data', (bytes) => relay.push(bytes))
+    const client = connectTls({ socket: relay, rejectUnauthorized: false })
+    onTestFinished(() => void client.destroy())
+    client.write(`${login}\n`)
+    await once(client, 'data')
+    tcp.cork()
+    for (const line of [...times(100, 'CLIENT ID\n'), 'QUIT\n'])
+      await new Promise((done) => client.write(line, done))
+    answers.takeMost()
+    tcp.uncork()
+    await once(tcp, 'close')
+    expect(answers.takeMost()).toSatisfy((most) => most > 0 && most <= 2 * maxAnswersPerTurn)
   })
 
   it('after each command, if it has no token', async () => {
@@ -192,9 +218,10 @@ describe('a pipeline lets other clients be served', () => {
   )
 
   it('even if it has only blank lines', async () => {
-    const { open, pause } = await serve({ msPerAnswer: 10 })
+    const { open, pause } = await serve()
     const client = await open()
-    client.socket.end('\n'.repeat(2000))
+    advanceClockAtEachLook()
+    client.socket.end('\n'.repeat(20_000))
     await once(client.socket, 'close')
     expect(pause).toHaveBeenCalled()
   })
@@ -204,6 +231,15 @@ it('a single command waits for no turn, however long it takes', async () => {
   const { open, pause } = await serve({ msPerAnswer: 10 })
   const client = await open()
   for (const request of times(3, 'PING')) await client.send(request)
+  expect(pause).not.toHaveBeenCalled()
+})
+
+it('a short pipeline waits for no turn, however long its connection was idle', async () => {
+  const { open, pause } = await serve({ msPerAnswer: 0 })
+  const client = await open()
+  const later = realClock.monotonic() + 1000
+  replaceInRealClock({ monotonic: () => later })
+  await client.pipeline(times(20, 'CLIENT ID'))
   expect(pause).not.toHaveBeenCalled()
 })
 
