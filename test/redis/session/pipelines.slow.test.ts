@@ -70,6 +70,11 @@ async function serve({ msPerAnswer = 1, hasTls = false } = {}) {
   return { node, service, server, logger, answers, executed, pause, open, duringPauseAfter }
 }
 
+function advanceClockAtEachLook(): void {
+  let now = realClock.monotonic()
+  replaceInRealClock({ monotonic: () => ++now })
+}
+
 const script = 'return(1)'
 const scriptSha = hash('sha1', script)
 
@@ -208,8 +213,7 @@ describe('a pipeline lets other clients be served', () => {
       const clients = await Promise.all(Array.from({ length: clientCount }, () => open()))
       for (const client of clients) await client.pipeline(['MULTI', ...times(60, 'INFO')])
       // Those commands are no answers of their own, so each look at the clock takes a millisecond.
-      let now = realClock.monotonic()
-      replaceInRealClock({ monotonic: () => ++now })
+      advanceClockAtEachLook()
       pause.mockClear()
       for (const reply of await Promise.all(clients.map((client) => client.send('EXEC'))))
         expect(reply).toHaveLength(61)
