@@ -137,6 +137,14 @@ describe('a shared time slice', () => {
     await Promise.all(waits)
   })
 
+  it('is not shortened by a renewal', () => {
+    const time = new ManualClock()
+    const slice = new SharedTimeSlice(time.clock)
+    expect(slice.tryRenew()).toBe(true)
+    time.now = 5
+    expect(slice.isOver).toBe(false)
+  })
+
   it('is divided among those who wait, and is whole again once they have resumed or were aborted', async () => {
     const time = new ManualClock()
     const slice = new SharedTimeSlice(time.clock)

@@ -238,6 +238,14 @@ it('a single command waits for no turn, however long it takes', async () => {
   expect(pause).not.toHaveBeenCalled()
 })
 
+it('single commands of many clients wait for no turn, even on a slow machine', async () => {
+  const { open, pause } = await serve()
+  const clients = await Promise.all(Array.from({ length: 10 }, () => open()))
+  advanceClockAtEachLook()
+  await Promise.all(clients.map((client) => client.send('PING')))
+  expect(pause).not.toHaveBeenCalled()
+})
+
 it('a short pipeline waits for no turn, however long its connection was idle', async () => {
   const { open, pause } = await serve({ msPerAnswer: 0 })
   const client = await open()
