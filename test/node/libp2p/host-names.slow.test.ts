@@ -17,7 +17,7 @@ import { RecordingNode } from '../transport-contract.ts'
 const dialTimeoutMs = 500
 const slowLookupMs = dialTimeoutMs + 200
 
-/** Answers lookups of `b.test`. A lookup fails if there is no address, and hangs if `delayMs` is infinite. */
+/** Answers lookups in `.test`. A lookup fails if there is no address, and hangs if `delayMs` is infinite. */
 function fakeResolver(ips: readonly string[], delayMs = 0) {
   const resolver = { ips, delayMs, lookups: 0 }
   const realLookup = dns.lookup
@@ -26,7 +26,7 @@ function fakeResolver(ips: readonly string[], delayMs = 0) {
     options: dns.LookupAllOptions,
     done: (error: Error | null, records: LookupAddress[]) => void,
   ) => {
-    if (host !== 'b.test') return realLookup(host, options, done)
+    if (!host.endsWith('.test')) return realLookup(host, options, done)
     resolver.lookups += 1
     const records = resolver.ips.map((address) => ({ address, family: isIP(address) }))
     const error = records.length === 0 ? new Error('ENOTFOUND') : null
@@ -113,6 +113,14 @@ test('a lookup that keeps failing is reported once, and the peer connects when i
   expect(a.refusals).toEqual([
     "cannot look up the peer b.test (ENOTFOUND): check the name and this machine's DNS servers.",
   ])
+})
+
+test('each name that cannot be looked up gets its own report', async () => {
+  fakeResolver([])
+  const { a, port, name, dial } = await setUp()
+  dial(name, `/dns4/other.test/tcp/${port}`)
+  await eventually('two reports', () => a.refusals.length >= 2)
+  expect(a.refusals).toEqual([expect.stringContaining('b.test'), expect.stringContaining('other.test')])
 })
 
 test("while a lookup hangs, a node keeps dialling the peer's IP address and starts no second lookup", async () => {
