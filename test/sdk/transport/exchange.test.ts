@@ -107,12 +107,14 @@ describe.each(Object.entries(exchanges))('an HTTP request that is sent %s', (_, 
       served.resolve(response.end(Buffer.alloc(url === '/long' ? 32 * 2 ** 20 : 0))),
     )
     const { stream } = await exchange(`${url}/long`, request({ streamsResponse: true }))
+    // This locks the stream. Node cancels an unlocked body when its `Response` is garbage-collected.
+    const chunks = stream?.values() ?? []
     const response = await served.promise
     const closed = new Promise((resolve) => response.req.socket.once('close', resolve))
     for (let times = 0; times < 30; times++) await exchange(`${url}/`, request())
     expect(response.writableFinished).toBe(false)
     let bytes = 0
-    for await (const chunk of stream ?? []) {
+    for await (const chunk of chunks) {
       bytes += chunk.length
       if (bytes > 2 ** 20) break
     }
