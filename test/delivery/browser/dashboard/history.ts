@@ -13,7 +13,7 @@ export function historySteps(): void {
     const before = page.url()
     onTestFinished(async () => void (await page.goto(before)))
     await page.getByRole('link', { name: 'Usage' }).click()
-    await page.getByRole('link', { name: 'sized/' }).click()
+    await page.getByRole('link', { name: 'sized/', exact: true }).click()
     await page.getByRole('row', { name: 'sized/deep/ 1 97.7 KiB' }).waitFor()
     await page.getByRole('rowheader', { name: 'admin' }).waitFor()
     await page.getByRole('link', { name: 'Audit' }).click()
@@ -32,7 +32,8 @@ export function historySteps(): void {
     await opened.getByRole('link', { name: 'Keys' }).click()
     await opened.getByRole('treeitem', { name: /^album/ }).waitFor()
     await opened.getByRole('link', { name: 'Usage' }).click()
-    await opened.getByRole('link', { name: 'album/' }).waitFor()
+    // Without `exact`, the Keys page's link `album/1` would end the wait before the Usage page has opened.
+    await opened.getByRole('link', { name: 'album/', exact: true }).waitFor()
     await sdk.store('photos').delete('album/1')
     await opened.locator('option:checked', { hasText: 'photos (0 B)' }).waitFor({ state: 'attached' })
     await opened.close()
