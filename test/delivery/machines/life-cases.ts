@@ -184,6 +184,7 @@ export const lifeCases = {
   'from-0.7.2': () => upgradeDeployed('0.7.2'),
   'from-0.7.3': () => upgradeDeployed('0.7.3'),
   'from-0.7.4': () => upgradeDeployed('0.7.4'),
+  'from-0.7.5': () => upgradeDeployed('0.7.5'),
   'by-hand': byHand,
   arm64,
 }
