@@ -63,4 +63,12 @@ describe('clock skew', () => {
     expect(adviceFor(7_200_000)).toContain('into a new cluster')
     expect(adviceFor(-7_200_000)).toContain('shrinks by itself')
   })
+
+  it('says what a restart of all nodes costs, whenever the alarm offers one', () => {
+    const [alarm = ''] = setUp().run(5_000, { time: -7_200_000 })
+    expect(alarmFinding('n1', alarm)).toMatchObject({
+      summary: expect.stringContaining('stopped and started again'),
+      dataAtRisk: expect.stringMatching(/keys, leases and tokens .* expire at once.*history/),
+    })
+  })
 })
