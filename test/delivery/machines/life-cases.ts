@@ -1,7 +1,6 @@
 // The life of a cluster: its first day, changes, upgrades and its end.
 
 import assert from 'node:assert/strict'
-import { releasesSince } from '../../compatibility/versions.ts'
 import {
   besideWriter,
   deploy,
@@ -120,16 +119,14 @@ async function upgradeDeployed(version: string): Promise<void> {
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  // 0.7.3 and later have today's unit for the backup.
-  const hasOlderUnit = !releasesSince('0.7.3').includes(version)
-  await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
+  await fails(compareUnit, /differ/)
   await besideWriter(async () => {
     const output = await follow(
       'upgrading',
       'Upgrade with systemd',
       /Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
-    assert.equal(output.includes('update the daily backup on n1'), hasOlderUnit)
+    assert.match(output, /update the daily backup on n1/)
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
