@@ -201,6 +201,36 @@ test('the API documentation page loads nothing from other origins, and its Conte
   expect(initializer.text).toContain('"validatorUrl":null')
 })
 
+test('every response with an ETag can be revalidated, as a browser does on a reload', async () => {
+  const { as } = await startApiFixture()
+  const key = '/v1/stores/default/keys/tagged'
+  await as('PUT', key, { body: 'x' })
+  const assets = [...(await as('GET', '/docs')).text.matchAll(/(?:src|href)="\.([^"]+)"/g)].map(
+    ([, path = '']) => path,
+  )
+  const { paths } = JSON.parse((await as('GET', '/openapi.json')).text)
+  const plainRoutes = Object.keys(paths).filter((path) => !path.includes('{') && !/watch|backup/.test(path))
+  const tagged: string[] = []
+  for (const path of [
+    ...assets,
+    ...plainRoutes,
+    key,
+    '/docs',
+    '/docs/json',
+    '/openapi.json',
+    '/ui/icon.svg',
+  ]) {
+    const { etag, 'last-modified': modified } = (await as('GET', path)).headers
+    if (etag === undefined) continue
+    tagged.push(path)
+    const headers = { 'if-none-match': etag, ...(modified && { 'if-modified-since': modified }) }
+    for (const method of ['GET', 'HEAD'])
+      expect(await as(method, path, { headers }), path).toMatchObject({ status: 304, text: '' })
+    expect((await as('GET', path, { headers: { 'if-none-match': '"other"' } })).status, path).toBe(200)
+  }
+  expect(tagged).toEqual(expect.arrayContaining([key, '/docs/static/swagger-ui-bundle.js', '/ui/icon.svg']))
+})
+
 test('the API documentation page finds its files and the API under the sub-path of a proxy', async () => {
   const { as } = await startApiFixture()
   for (const path of ['/docs', '/docs/', '/docs/?a=b', '/docs?a=/']) {

@@ -1,7 +1,7 @@
 // Tests the SDK and the dashboard where the engines of browsers differ. WebKitGTK stands in for Safari.
 
 import { beforeAll, describe } from 'vitest'
-import { focusTests, walkTests } from './engines/dashboard.ts'
+import { focusTests, reloadTests, walkTests } from './engines/dashboard.ts'
 import { fileTests } from './engines/files.ts'
 import { scenarioTests, sdkTests } from './engines/sdk.ts'
 import { start } from './engines/session.ts'
@@ -18,6 +18,7 @@ describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
     describe('the dashboard', walkTests)
   }
   describe('the SDK', () => sdkTests(engine))
+  describe('a node', reloadTests)
   describe('the focus', focusTests)
   describe("a key's panel", fileTests)
 })

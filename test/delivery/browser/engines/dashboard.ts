@@ -1,4 +1,4 @@
-// One walk through the dashboard, and the places where it moves the focus.
+// One walk through the dashboard, the places where it moves the focus, and a reload of each page that a node serves.
 
 import { Key } from 'selenium-webdriver'
 import { afterEach, beforeAll, beforeEach, expect, it, onTestFinished } from 'vitest'
@@ -7,6 +7,7 @@ import {
   admin,
   driver,
   find,
+  follower,
   goTo,
   hasFocus,
   inPage,
@@ -168,5 +169,22 @@ export function focusTests(): void {
     await hasFocus('Cancel')
     await type(Key.TAB, Key.ENTER)
     await hasFocus('Close')
+  })
+}
+
+export function reloadTests(): void {
+  it.each([
+    ['/docs', '/v1/stores'],
+    ['/docs/', '/v1/stores'],
+    ['/ui', 'Log in'],
+    ['/', 'Log in'],
+  ])('shows %s, also after a reload and on a second visit', async (path, text) => {
+    await driver.get(`${follower}/ui/icon.svg`)
+    await inPage('() => sessionStorage.clear()')
+    const visit = () => driver.get(`${follower}${path}`)
+    for (const load of [visit, () => driver.navigate().refresh(), visit]) {
+      await load()
+      await shows(text)
+    }
   })
 }
