@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { formatTable } from '../../src/cli/client/command.ts'
 import { formatEvent, formatLongEvent } from '../../src/cli/commands/watch.ts'
-import { escapeControls, jsonLine, printable } from '../../src/cli/terminal-text.ts'
+import { escapeControls, jsonLine, printable, terminalText } from '../../src/cli/terminal-text.ts'
 import { formatDetails } from '../../src/protocol/audit.ts'
 
 it.each(['cart/7', 'grüße', 'two words', "it's", '日本', '😀', '\\n'])(
@@ -40,6 +40,24 @@ it('a watch event is printed on one line, even if its key contains a newline', (
 
 it('text for a terminal keeps its newlines, but its escape sequences are neutralized', () => {
   expect(escapeControls('one\ntwo \u001b]0;title\u0007')).toBe('one\ntwo \\u001b]0;title\\u0007')
+})
+
+it.each(['a\tb\r\nc\n', '👩‍👩‍👧 ❤️ 🏴󠁧󠁢󠁳󠁣󠁴󠁿', 'می\u200cخواهم\u200f', '\ufeff\\u001b'])(
+  'a value for a terminal keeps its tabs, line ends, joiners and marks: %j',
+  (text) => expect(terminalText(Buffer.from(text))).toBe(text),
+)
+
+it.each([
+  ['admin\rguest\r', 'admin\\u000dguest\\u000d'],
+  ['\u001b]52;c;eA==\u0007', '\\u001b]52;c;eA==\\u0007'],
+  ['\0\b\v\f\u000e\u007f\u009b', '\\u0000\\u0008\\u000b\\u000c\\u000e\\u007f\\u009b'],
+  ['\u202a\u202e\u2066\u2069', '\\u202a\\u202e\\u2066\\u2069'],
+])('a value for a terminal has escapes for what the terminal would act on: %j', (text, shown) => {
+  expect(terminalText(Buffer.from(text))).toBe(shown)
+})
+
+it('a byte that is not UTF-8 does not reach a terminal, which could take it for a control character', () => {
+  expect(terminalText(Uint8Array.of(0x9b, 0x32, 0x4a))).toBe('\ufffd2J')
 })
 
 it('a newline in a table cell is escaped, so that it cannot forge a row', () => {

@@ -6,7 +6,13 @@ import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 
 import { run as runHere } from '../../../src/cli/program.ts'
-import { type Finished, type RunOptions, temporaryDirectory, trivet } from '../../support/cli-process.ts'
+import {
+  type Finished,
+  onTerminal,
+  type RunOptions,
+  temporaryDirectory,
+  trivet,
+} from '../../support/cli-process.ts'
 import { fakeStore } from '../../support/fake-cluster.ts'
 import { freePorts } from '../../support/ports.ts'
 
@@ -34,6 +40,16 @@ describe('trivet get', () => {
     const { status, stdout, stderr } = await run(['get', 'k'])
     expect({ status, stderr }).toEqual({ status: 0, stderr: '' })
     expect(stdout).toEqual(Buffer.of(0, 255, 10))
+  })
+
+  it('get and export escape control characters on a terminal, but not in a pipe', async () => {
+    const [key, value] = ['a\u009b\u202e\u200c', 'admin\r\u001b[Kguest\t\u200c']
+    await put(key, value)
+    const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
+    await onTerminal(['get', key], { env }).shows(/admin\\u000d\\u001b\[Kguest\t\u200c\r\n/)
+    await onTerminal(['export', '-'], { env }).shows(/"key":"a\\u009b\\u202e\u200c"/)
+    expect((await run(['get', key])).stdout.toString()).toBe(value)
+    expect((await run(['export', '-'])).stdout.toString()).toContain(`"key":"${key}"`)
   })
 
   it('trivet get accepts --max-stale, but not together with --consistency', async () => {
