@@ -86,11 +86,11 @@ function readBatchResults(response: HttpResponse, operationCount: number): reado
 }
 
 /**
- * Reads a key's revision from the response's `ETag`. The prefix `W/` is ignored, because compressing proxies
- * add it.
+ * Reads a key's revision from the response's `ETag`. The prefix `W/` and Apache's suffixes are ignored,
+ * because compressing proxies add them, and a browser always accepts compression.
  */
 function readRevision(response: HttpResponse): number {
-  const match = /^(?:W\/)?"(\d+)"$/.exec(response.headers.get('ETag') ?? '')
+  const match = /^(?:W\/)?"(\d+)(?:-gzip|-br)?"$/.exec(response.headers.get('ETag') ?? '')
   const revision = Number(match?.[1])
   // A Trivet node always sends the revision. So a response without it comes from something else, such as a
   // proxy, even if its status is 200.

@@ -158,8 +158,8 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
   describe('a condition', () => {
     const path = '/v1/stores/default/keys/conditional'
 
-    test('If-Match matches the current revision, even in a list or as a weak ETag', async () => {
-      for (const form of ['"R"', 'W/"R"', '"x", "R"', ' "1" ,, W/"R" ', '*']) {
+    test('If-Match matches the current revision, even in a list or as a proxy has changed it', async () => {
+      for (const form of ['"R"', 'W/"R"', '"R-gzip"', '"R-br"', '"x", "R"', ' "1" ,, W/"R" ', '*']) {
         const revision = await put(path, form)
         const answer = await as('PUT', path, {
           body: 'next',
@@ -174,6 +174,8 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       for (const headers of [
         { 'if-match': '"1"' },
         { 'if-match': '"foreign"' },
+        { 'if-match': `"${revision - 1}-gzip"` },
+        { 'if-match': `"${revision}-foreign"` },
         { 'if-match': `"0${revision}"` },
         { 'if-none-match': '*' },
       ]) {
@@ -198,7 +200,13 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
 
     test('a read with If-None-Match gets 304 if the client has the current revision', async () => {
       const revision = await put(path, 'known')
-      for (const tag of [`"${revision}"`, `W/"${revision}"`, `"a", "${revision}"`, '*']) {
+      for (const tag of [
+        `"${revision}"`,
+        `W/"${revision}"`,
+        `"${revision}-gzip"`,
+        `"a", "${revision}"`,
+        '*',
+      ]) {
         const answer = await as('GET', path, { headers: { 'if-none-match': tag } })
         expect(answer).toMatchObject({ status: 304, text: '', headers: { etag: `"${revision}"` } })
         expect(answer.headers['cache-control']).toBe('private, no-cache, no-transform')
