@@ -46,6 +46,11 @@ function refusal(code: ErrorCode, retryAfter?: number): Response {
   return Response.json({ status, code, detail: `because ${code}` }, { status, headers })
 }
 
+/** An error page as Varnish sends it. */
+function proxyError(status: number): Response {
+  return new Response('Backend fetch failed', { status, headers: { 'Retry-After': '5' } })
+}
+
 function unreachable(): Promise<never> {
   const cause = Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED', syscall: 'connect' })
   return Promise.reject(new TypeError('fetch failed', { cause }))
@@ -111,6 +116,35 @@ describe('a call', () => {
       expect(before).toBeGreaterThan(2300)
       expect(before).toBeLessThan(3000)
       expect(after).toBeLessThan(2000)
+    }))
+
+  it.each([
+    { from: "a proxy's 503", counts: false, response: () => proxyError(503) },
+    { from: "a proxy's 502", counts: false, response: () => proxyError(502) },
+    { from: "a proxy's 429", counts: true, response: () => proxyError(429) },
+    { from: "a node's 503", counts: true, response: () => refusal('no-leader', 5) },
+  ])('Retry-After in $from counts: $counts', ({ counts, response }) =>
+    withClient('20s', async ({ store, intercept }) => {
+      let attempts = 0
+      intercept(async ({ pass }) => (attempts++ === 0 ? response() : pass()))
+      const start = performance.now()
+      expect(await store.getText('first')).toBe('')
+      expect(performance.now() - start >= 5000).toBe(counts)
+    }),
+  )
+
+  it('backs off from a proxy that answers only 503', () =>
+    withClient('20s', async ({ store, intercept }) => {
+      const times: number[] = []
+      const start = performance.now()
+      intercept(async () => {
+        times.push(performance.now() - start)
+        return proxyError(503)
+      })
+      await expect(store.get('k')).rejects.toMatchObject({ code: 'not-ready' })
+      const perSecond = (from: number, to: number) =>
+        times.filter((ms) => ms >= 1000 * from && ms < 1000 * to).length / (to - from)
+      expect(perSecond(10, 20)).toBeLessThan(Math.min(5, perSecond(0, 1)))
     }))
 
   it("rejects with the signal's reason when it is aborted between two attempts", () =>
