@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { setTimeout as delay } from 'node:timers/promises'
+import { setTimeout as delay, setImmediate as nextTurn } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import { connect } from '../../../src/sdk/index.ts'
 import { dropIdleConnections } from '../../../src/sdk/transport/idle-connections.ts'
@@ -70,6 +70,15 @@ const scenarios = {
     await eventually('the connection to close', () =>
       client.close().then(() => frontEnd.connections[0]?.destroyed),
     )
+  },
+
+  async waitingRequest() {
+    const { frontEnd } = await begin()
+    // undici reports the end of a response only after the SDK has read it.
+    await nextTurn()
+    dropIdleConnections(frontEnd.url)
+    assert.equal((await fetch(`${frontEnd.url}/livez`)).status, 200)
+    assert.equal(frontEnd.connections.length, 2)
   },
 
   async refusal() {

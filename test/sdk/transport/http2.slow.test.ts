@@ -7,6 +7,7 @@ import { runHttp2Application } from './http2-front-end.ts'
 
 const titles: Record<ScenarioName, string> = {
   close: 'closing a client closes its connection, and the program lives on',
+  waitingRequest: "the application's request that waits for a connection survives when the SDK closes one",
   refusal: 'a write is retried after a 503, and the program lives on',
   silence: 'calls and a watch leave a silent connection, and an increment counts once',
   slowResponse: 'a response that takes 4 s is not cut off when other calls abort or time out',
