@@ -92,6 +92,10 @@ class RemoteState implements StateReader {
     return this.#nodeThread.nodeStatus.lastApplied
   }
 
+  get maxValueBytes(): number {
+    return this.#nodeThread.nodeStatus.maxValueBytes
+  }
+
   get clusterId(): string {
     const { clusterId } = this.#nodeThread.nodeStatus
     if (clusterId !== undefined) return clusterId

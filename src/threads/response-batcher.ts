@@ -107,6 +107,7 @@ export class ResponseBatcher {
       lastApplied: state.lastApplied,
       versionInForce: state.versionInForce,
       commandVersion,
+      maxValueBytes: state.maxValueBytes,
       time,
       condition,
       clusterId: clusterIdOf(this.#node),

@@ -63,6 +63,7 @@ export type ThreadMessage = {
   readonly lastApplied: number
   readonly versionInForce: number
   readonly commandVersion: number
+  readonly maxValueBytes: number
   readonly time: number
   readonly condition: NodeCondition
   /** Undefined while the node has no state. The client thread then forgets all tokens and stores. */

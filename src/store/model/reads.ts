@@ -99,6 +99,8 @@ export interface StateReader {
   /** The command version whose rules are in force. The cluster may already accept a higher version. */
   readonly versionInForce: number
   readonly clusterId: string
+  /** The limit on a value that the cluster got at its bootstrap, in bytes; infinite while there is no state. */
+  readonly maxValueBytes: number
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined
   store(store: Namespace): StoreStatus | undefined

@@ -429,7 +429,7 @@ describe('the limits of one transaction', () => {
     expect((await applyFiles()).stderr).toContain('exceeds the 8.0 MiB of one transaction')
     await writeFile(join(files, 'f7'), Buffer.alloc(mebibyte + 1))
     expect((await applyFiles()).stderr).toContain(
-      'app/f7 has 1048577 bytes, but the store takes at most 1048576',
+      'app/f7 has 1048577 bytes, but the store takes at most 1048576: make it smaller.',
     )
     expect((await apply(`A=2\n${'K'.repeat(4093)}=1`, '--yes')).stderr).toMatch(
       /at most 4096 bytes.*at the key app\/KKK/,
