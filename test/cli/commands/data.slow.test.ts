@@ -47,7 +47,7 @@ describe('trivet get', () => {
     await put(key, value)
     const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
     await onTerminal(['get', key], { env }).shows(/admin\\u000d\\u001b\[Kguest\t\u200c\r\n/)
-    await onTerminal(['export', '-'], { env }).shows(/"key":"a\\u009b\\u202e\u200c"/)
+    await onTerminal(['export', '-'], { env }).shows(/^\{"key":"a\\u009b\\u202e\u200c"/)
     expect((await run(['get', key])).stdout.toString()).toBe(value)
     expect((await run(['export', '-'])).stdout.toString()).toContain(`"key":"${key}"`)
   })
