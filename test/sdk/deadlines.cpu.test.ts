@@ -133,6 +133,14 @@ describe('a call', () => {
     }),
   )
 
+  it.each([500, 502, 503, 504])("a write does not wait for the Retry-After of a proxy's %i", (status) =>
+    withClient('3s', async ({ store, intercept }) => {
+      let attempts = 0
+      intercept(async ({ pass }) => (attempts++ === 0 ? proxyError(status) : pass()))
+      expect(await store.increment('count')).toBe(1n)
+    }),
+  )
+
   it('backs off from a proxy that answers only 503', () =>
     withClient('20s', async ({ store, intercept }) => {
       const times: number[] = []
@@ -185,6 +193,22 @@ describe('a call', () => {
       hasLeader = true
       await store.set('k', 'v')
       expect(methods).toContain('PUT')
+    }))
+
+  it('pauses between requests for a session that a rate limit refuses, and keeps the order of the writes', () =>
+    simulate({ seed: 1, nodes: 1 }, async ({ endpoints, token }) => {
+      let refusals = 0
+      const store = connect({
+        endpoints,
+        token,
+        fetch: async (url, init) => (refusals++ < 20 ? proxyError(429) : fetch(url, init)),
+      }).store('default')
+      const start = performance.now()
+      const first = store.set('k', 'first')
+      await delay(150)
+      await Promise.all([first, store.set('k', 'second')])
+      expect(performance.now() - start).toBeGreaterThanOrEqual(2000)
+      expect(await store.getText('k')).toBe('second')
     }))
 
   it('fails at once when Retry-After asks for a wait beyond the deadline', () =>

@@ -87,7 +87,7 @@ function readBatchResults(response: HttpResponse, operationCount: number): reado
 
 /**
  * Reads a key's revision from the response's `ETag`. The prefix `W/` and Apache's suffixes are ignored,
- * because compressing proxies add them, and a browser always accepts compression.
+ * because compressing proxies add them, and a custom `fetch` may accept compression.
  */
 function readRevision(response: HttpResponse): number {
   const match = /^(?:W\/)?"(\d+)(?:-gzip|-br)?"$/.exec(response.headers.get('ETag') ?? '')

@@ -6,7 +6,7 @@ import { headers as fieldNames } from '../../protocol/rest.ts'
 import { writeOrderTimeoutError } from '../model/write-order.ts'
 import { unsentWriteError } from '../support/failures.ts'
 import { oncePerTick } from '../support/runtime.ts'
-import { abortable } from '../support/sleep.ts'
+import { abortable, sleep } from '../support/sleep.ts'
 
 /**
  * The most writes of one session that may be in flight, because the server remembers only this many outcomes
@@ -27,6 +27,12 @@ const maxSpareSessions = 3
  * minutes.
  */
 const maxIdleMs = 5 * 60_000
+
+/**
+ * The least time between a failed request for a session and the next. That request fails at once if `Retry-After`
+ * exceeds its timeout, and the waiting writes would then repeat it without a pause.
+ */
+const minReopenIntervalMs = 100
 
 /** The id by which the server recognizes a retry of a write. */
 export interface WriteId {
@@ -120,6 +126,7 @@ export class WriteSession implements WriteIdSource {
   /** The sessions that were once held up. The client returns to them when the current session is. */
   readonly #spareSessions = new Set<ServerSession>()
   #currentSession: ServerSession | undefined
+  #earliestOpenAt = Number.NEGATIVE_INFINITY
   readonly #onExpired = (session: ServerSession): void => {
     this.#spareSessions.delete(session)
     if (this.#currentSession === session) this.#currentSession = undefined
@@ -187,9 +194,13 @@ export class WriteSession implements WriteIdSource {
     if (currentSession !== undefined && !currentSession.hasBeenIdleTooLong(now)) return currentSession
     const session = new ServerSession()
     this.#currentSession = session
-    this.#openSession().then(
+    const pauseMs = Math.max(0, this.#earliestOpenAt - now)
+    const opening = pauseMs > 0 ? sleep(pauseMs, undefined).then(this.#openSession) : this.#openSession()
+    opening.then(
       (id) => session.markOpened(id),
       (error: unknown) => {
+        if (error instanceof TrivetError && error.retryable)
+          this.#earliestOpenAt = now + pauseMs + minReopenIntervalMs
         if (this.#currentSession === session) this.#currentSession = undefined
         session.wakeAllWrites({ error })
       },

@@ -143,7 +143,7 @@ it('a write fails with the error that kept the session from opening', async () =
       asked += 1
       return asked === 1 ? Promise.reject(new TrivetError(code, 'no')) : new Promise(() => {})
     })
-    await expect(takeId(session, deadlineIn(30))).rejects.toMatchObject({ code })
+    await expect(takeId(session, deadlineIn(300))).rejects.toMatchObject({ code })
     expect(asked).toBe(code === 'no-leader' ? 2 : 1)
   }
 })
