@@ -38,9 +38,13 @@ export function shell(line: string, options: RunOptions = {}): Promise<Finished>
   return runProcess('bash', ['--norc', '-c', script, 'bash', process.execPath, mainFile], options)
 }
 
-/** Starts `trivet` on a pseudo-terminal, which `script` of util-linux provides. */
-export function onTerminal(args: readonly string[], { cwd, env }: RunOptions) {
-  const line = `exec ${[process.execPath, mainFile, ...args].map(shellWord).join(' ')}`
+/** Starts `trivet` on a pseudo-terminal, which `script` of util-linux provides. Its standard output may go to a file. */
+export function onTerminal(
+  args: readonly string[],
+  { cwd, env, outputFile }: RunOptions & { readonly outputFile?: string },
+) {
+  const redirection = outputFile === undefined ? '' : ` > ${shellWord(outputFile)}`
+  const line = `exec ${[process.execPath, mainFile, ...args].map(shellWord).join(' ')}${redirection}`
   const child = spawn('script', ['--quiet', '--return', '--command', line, '/dev/null'], {
     cwd,
     env: { PATH: process.env['PATH'], ...env },

@@ -1,7 +1,7 @@
 // Tests the commands for keys and for the cluster as a shell sees them: standard output, standard error and
 // exit status.
 
-import { mkdir, truncate, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 
@@ -42,14 +42,19 @@ describe('trivet get', () => {
     expect(stdout).toEqual(Buffer.of(0, 255, 10))
   })
 
-  it('get and export escape control characters on a terminal, but not in a pipe', async () => {
+  it('get and export escape control characters on a terminal, but not in a file', async () => {
     const [key, value] = ['a\u009b\u202e\u200c', 'admin\r\u001b[Kguest\t\u200c']
     await put(key, value)
     const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
     await onTerminal(['get', key], { env }).shows(/admin\\u000d\\u001b\[Kguest\t\u200c\r\n/)
     await onTerminal(['export', '-'], { env }).shows(/^\{"key":"a\\u009b\\u202e\u200c"/)
-    expect((await run(['get', key])).stdout.toString()).toBe(value)
-    expect((await run(['export', '-'])).stdout.toString()).toContain(`"key":"${key}"`)
+    const outputFile = join(await temporaryDirectory(), 'output')
+    const redirected = async (...args: string[]) => {
+      expect(await onTerminal(args, { env, outputFile }).status).toBe(0)
+      return readFile(outputFile, 'utf8')
+    }
+    expect(await redirected('get', key)).toBe(value)
+    expect(await redirected('export', '-')).toContain(`"key":"${key}"`)
   })
 
   it('trivet get accepts --max-stale, but not together with --consistency', async () => {
