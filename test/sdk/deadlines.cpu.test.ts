@@ -207,7 +207,7 @@ describe('a call', () => {
       const first = store.set('k', 'first')
       await delay(150)
       await Promise.all([first, store.set('k', 'second')])
-      expect(performance.now() - start).toBeGreaterThanOrEqual(2000)
+      expect(performance.now() - start).toBeGreaterThanOrEqual(1900)
       expect(await store.getText('k')).toBe('second')
     }))
 

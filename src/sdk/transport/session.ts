@@ -29,10 +29,10 @@ const maxSpareSessions = 3
 const maxIdleMs = 5 * 60_000
 
 /**
- * The least time between a failed request for a session and the next. That request fails at once if `Retry-After`
- * exceeds its timeout, and the waiting writes would then repeat it without a pause.
+ * The pause before a waiting write asks for a session for the third time or later. That request fails at once if
+ * `Retry-After` exceeds its timeout, and the write would otherwise repeat it in a tight loop.
  */
-const minReopenIntervalMs = 100
+const reopenPauseMs = 100
 
 /** The id by which the server recognizes a retry of a write. */
 export interface WriteId {
@@ -126,7 +126,6 @@ export class WriteSession implements WriteIdSource {
   /** The sessions that were once held up. The client returns to them when the current session is. */
   readonly #spareSessions = new Set<ServerSession>()
   #currentSession: ServerSession | undefined
-  #earliestOpenAt = Number.NEGATIVE_INFINITY
   readonly #onExpired = (session: ServerSession): void => {
     this.#spareSessions.delete(session)
     if (this.#currentSession === session) this.#currentSession = undefined
@@ -154,9 +153,9 @@ export class WriteSession implements WriteIdSource {
     return seq === undefined ? undefined : this.#createWriteId(session, seq)
   }
 
-  take(wait: WriteIdWait, lastOpenError?: TrivetError): void {
+  take(wait: WriteIdWait, lastOpenError?: TrivetError, failedOpens = 0): void {
     const now = performance.now()
-    const session = this.#currentOrNewSession(now)
+    const session = this.#currentOrNewSession(now, failedOpens < 2 ? 0 : reopenPauseMs)
     const onWake = (reason: WakeReason): void => {
       if (typeof reason === 'number') wait.onWriteId(this.#createWriteId(session, reason))
       else if (reason === 'aborted') wait.onFailure(wait.signal?.reason)
@@ -165,7 +164,8 @@ export class WriteSession implements WriteIdSource {
       else if (reason === 'retry') this.take(wait, lastOpenError)
       // Opening the session has failed. After a temporary error this write tries again, because another write
       // may have started that attempt, and this write may have more time left.
-      else if (reason.error instanceof TrivetError && reason.error.retryable) this.take(wait, reason.error)
+      else if (reason.error instanceof TrivetError && reason.error.retryable)
+        this.take(wait, reason.error, failedOpens + 1)
       else wait.onFailure(reason.error)
     }
     const seq = session.takeSequenceNumber(now)
@@ -188,19 +188,16 @@ export class WriteSession implements WriteIdSource {
     heldUpSession.wakeAllWrites('retry')
   }
 
-  #currentOrNewSession(now: number): ServerSession {
+  #currentOrNewSession(now: number, pauseMs = 0): ServerSession {
     if (this.#currentSession?.isHeldUp) this.#switchFrom(this.#currentSession)
     const currentSession = this.#currentSession
     if (currentSession !== undefined && !currentSession.hasBeenIdleTooLong(now)) return currentSession
     const session = new ServerSession()
     this.#currentSession = session
-    const pauseMs = Math.max(0, this.#earliestOpenAt - now)
     const opening = pauseMs > 0 ? sleep(pauseMs, undefined).then(this.#openSession) : this.#openSession()
     opening.then(
       (id) => session.markOpened(id),
       (error: unknown) => {
-        if (error instanceof TrivetError && error.retryable)
-          this.#earliestOpenAt = now + pauseMs + minReopenIntervalMs
         if (this.#currentSession === session) this.#currentSession = undefined
         session.wakeAllWrites({ error })
       },

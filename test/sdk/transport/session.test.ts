@@ -135,6 +135,18 @@ it('the client retries opening its session after a no-leader error, while the wa
   expect((await takeId(session, deadlineIn())).header()[1]).toBe('s3; seq=1; acked=0')
 })
 
+it('a new write asks for a session at once after an outage, because fake timers would never end a pause', async () => {
+  let asked = 0
+  const session = new WriteSession(() => {
+    asked += 1
+    return Promise.reject(new TrivetError(asked < 3 ? 'no-leader' : 'access-denied', 'no'))
+  })
+  await expect(takeId(session, deadlineIn())).rejects.toMatchObject({ code: 'access-denied' })
+  const next = takeId(session, deadlineIn())
+  expect(asked).toBe(4)
+  await expect(next).rejects.toMatchObject({ code: 'access-denied' })
+})
+
 it('a write fails with the error that kept the session from opening', async () => {
   const codes = ['no-leader', 'access-denied'] as const
   for (const code of codes) {
@@ -143,7 +155,7 @@ it('a write fails with the error that kept the session from opening', async () =
       asked += 1
       return asked === 1 ? Promise.reject(new TrivetError(code, 'no')) : new Promise(() => {})
     })
-    await expect(takeId(session, deadlineIn(300))).rejects.toMatchObject({ code })
+    await expect(takeId(session, deadlineIn(30))).rejects.toMatchObject({ code })
     expect(asked).toBe(code === 'no-leader' ? 2 : 1)
   }
 })
