@@ -38,13 +38,12 @@ export function shell(line: string, options: RunOptions = {}): Promise<Finished>
   return runProcess('bash', ['--norc', '-c', script, 'bash', process.execPath, mainFile], options)
 }
 
-/** Starts `trivet` on a pseudo-terminal, which `script` of util-linux provides. Its standard output may go to a file. */
+/** Starts `trivet` on a pseudo-terminal, which `script` of util-linux provides. `redirection` is shell code, such as `| cat`. */
 export function onTerminal(
   args: readonly string[],
-  { cwd, env, outputFile }: RunOptions & { readonly outputFile?: string },
+  { cwd, env, redirection = '' }: RunOptions & { readonly redirection?: string },
 ) {
-  const redirection = outputFile === undefined ? '' : ` > ${shellWord(outputFile)}`
-  const line = `exec ${[process.execPath, mainFile, ...args].map(shellWord).join(' ')}${redirection}`
+  const line = `exec ${[process.execPath, mainFile, ...args].map(shellWord).join(' ')} ${redirection}`
   const child = spawn('script', ['--quiet', '--return', '--command', line, '/dev/null'], {
     cwd,
     env: { PATH: process.env['PATH'], ...env },

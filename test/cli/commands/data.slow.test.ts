@@ -48,13 +48,23 @@ describe('trivet get', () => {
     const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
     await onTerminal(['get', key], { env }).shows(/admin\\u000d\\u001b\[Kguest\t\u200c\r\n/)
     await onTerminal(['export', '-'], { env }).shows(/^\{"key":"a\\u009b\\u202e\u200c"/)
-    const outputFile = join(await temporaryDirectory(), 'output')
+    const cwd = await temporaryDirectory()
     const redirected = async (...args: string[]) => {
-      expect(await onTerminal(args, { env, outputFile }).status).toBe(0)
-      return readFile(outputFile, 'utf8')
+      expect(await onTerminal(args, { env, cwd, redirection: '> output' }).status).toBe(0)
+      return readFile(join(cwd, 'output'), 'utf8')
     }
     expect(await redirected('get', key)).toBe(value)
     expect(await redirected('export', '-')).toContain(`"key":"${key}"`)
+  })
+
+  it('export shows no progress bar where it could erase a line that a pipe has printed', async () => {
+    await put('k', 'v')
+    const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
+    const cwd = await temporaryDirectory()
+    const exportTo = (redirection: string) => onTerminal(['export', '-'], { env, cwd, redirection })
+    await exportTo('| grep key').shows(/^\{"key":"k"/)
+    await exportTo('> output').shows(/\[-{10}/)
+    await exportTo('2> log | cat > output; cat log').shows(/^1 key, /)
   })
 
   it('trivet get accepts --max-stale, but not together with --consistency', async () => {
