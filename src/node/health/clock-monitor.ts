@@ -44,8 +44,7 @@ export class ClockMonitor {
     )
     this.#checkOffset('time', time, (offsetText, isAhead) => {
       const direction = isAhead ? 'slower' : 'faster'
-      const hint = isAhead ? '' : ', or at once when all nodes are stopped and started again'
-      return `the cluster's time is ${offsetText} the median of its clocks: it runs 10 % ${direction} until they agree${hint}`
+      return `the cluster's time is ${offsetText} the median of its clocks: it runs 10 % ${direction} until they agree`
     })
   }
 

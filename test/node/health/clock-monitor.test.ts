@@ -45,8 +45,7 @@ describe('clock skew', () => {
 
   it("raises an alarm if the cluster's shared time is far from the members' clocks, and says how it will be corrected", () => {
     expect(setUp().run(5_000, { time: -7_200_000 })).toEqual([
-      "the cluster's time is 7200 s behind the median of its clocks: it runs 10 % faster until they agree, or at once when all " +
-        'nodes are stopped and started again',
+      "the cluster's time is 7200 s behind the median of its clocks: it runs 10 % faster until they agree",
     ])
     expect(setUp().run(5_000, { time: 7_200_000 })[0]).toMatch(
       /7200 s ahead of .* 10 % slower until they agree$/,
@@ -64,11 +63,16 @@ describe('clock skew', () => {
     expect(adviceFor(-7_200_000)).toContain('shrinks by itself')
   })
 
-  it('says what a restart of all nodes costs, whenever the alarm offers one', () => {
-    const [alarm = ''] = setUp().run(5_000, { time: -7_200_000 })
-    expect(alarmFinding('n1', alarm)).toMatchObject({
-      summary: expect.stringContaining('stopped and started again'),
-      dataAtRisk: expect.stringMatching(/keys, leases and tokens .* expire at once.*history/),
-    })
+  it('offers a restart of all nodes only together with its price', () => {
+    const { run, logLines } = setUp()
+    const [alarm = ''] = run(5_000, { time: -7_200_000 })
+    expect(logLines).toEqual([expect.not.stringContaining('all nodes')])
+    // Nodes up to 0.7.5 offer the restart in the alarm itself.
+    for (const text of [alarm, `${alarm}, or at once when all nodes are stopped and started again`]) {
+      const { steps, dataAtRisk, ifLost } = alarmFinding('n1', text)
+      expect(JSON.stringify(steps)).not.toContain('all nodes')
+      expect(ifLost?.steps).toMatchObject([{ text: expect.stringContaining('Stop all nodes') }])
+      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history/)
+    }
   })
 })
