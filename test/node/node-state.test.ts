@@ -39,6 +39,15 @@ describe('the state view of a node', () => {
     expect(state.revision).toBe(0)
   })
 
+  it("reports the cluster's limit on values, and no limit while the node has no state", async () => {
+    await using testStates = new TestStates()
+    const state = new NodeState()
+    state.setMachine((await testStates.open(new MemoryState())).state)
+    expect(state.maxValueBytes).toBe(bootstrapRecord.valueBytes)
+    state.setMachine(undefined)
+    expect(state.maxValueBytes).toBe(Number.POSITIVE_INFINITY)
+  })
+
   it('rejects every kind of read with not-ready after the state machine has failed', async () => {
     await using testStates = new TestStates()
     const level = new MemoryState()
