@@ -79,7 +79,8 @@ export class ProgressBar {
       clearOnComplete: true,
       // With `gracefulExit`, the library would catch the first Ctrl-C, and the command would keep running.
       gracefulExit: false,
-      linewrap: null,
+      // Otherwise the library turns the terminal's line wrapping off, and it stays off after Ctrl-C.
+      linewrap: true,
     })
     this.#bar.start(100, content.percent ?? 0, content)
   }

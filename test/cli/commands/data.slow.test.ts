@@ -63,6 +63,7 @@ describe('trivet get', () => {
     const cwd = await temporaryDirectory()
     const exportTo = (redirection: string) => onTerminal(['export', '-'], { env, cwd, redirection })
     await exportTo('| grep key').shows(/^\{"key":"k"/)
+    await onTerminal(['export', 'file'], { env, cwd }).shows(/\[-{10}/)
     await exportTo('> output').shows(/\[-{10}/)
     await exportTo('2> log | cat > output; cat log').shows(/^1 key, /)
   })

@@ -132,6 +132,14 @@ describe('the catch-up progress of a new member', () => {
     expect(after).not.toContain('\n')
   })
 
+  it("leaves the terminal's line wrapping on, because Ctrl-C may end the command at any time", () => {
+    const to = stream(true)
+    const progress = new ProgressBar({ stream: to, now: () => 0 })
+    progress.show('n4 is 10 entries behind', 0.5)
+    progress.end()
+    expect(to.written.join('')).not.toContain('\u001b[?7l')
+  })
+
   it('is shown as one line every few seconds if the output is not a terminal', () => {
     const to = stream(false)
     let now = 0
