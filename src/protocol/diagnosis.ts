@@ -122,8 +122,8 @@ export const Finding = Type.Object(
     summary: Type.String(),
     ...planFields,
     /**
-     * The steps that can lose data or a vote. Follow them only if `steps` have not helped, and the data of all
-     * these `members` is lost for good or given up. Only the operator can know that.
+     * The steps that can lose data or a vote. Follow them only if `steps` have not helped, and `condition` holds.
+     * Without a condition, the data of all these `members` must be lost for good or given up. Only the operator can know that.
      */
     ifLost: Type.Optional(
       Type.Object(

@@ -71,8 +71,16 @@ describe('clock skew', () => {
     for (const text of [alarm, `${alarm}, or at once when all nodes are stopped and started again`]) {
       const { steps, dataAtRisk, ifLost } = alarmFinding('n1', text)
       expect(JSON.stringify(steps)).not.toContain('all nodes')
-      expect(ifLost?.steps).toMatchObject([{ text: expect.stringContaining('Stop all nodes') }])
-      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history/)
+      expect(ifLost).toMatchObject({
+        condition: expect.stringContaining('the clocks are right'),
+        steps: [{ text: 'Stop all nodes, and then start them again.' }],
+      })
+      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history.*Longer TTLs/)
     }
+  })
+
+  it("offers no restart if the cluster's time is ahead, because that time never jumps back", () => {
+    const [alarm = ''] = setUp().run(5_000, { time: 7_200_000 })
+    expect(JSON.stringify(alarmFinding('n1', alarm))).not.toContain('all nodes')
   })
 })
