@@ -140,6 +140,14 @@ describe('the catch-up progress of a new member', () => {
     expect(to.written.join('')).not.toContain('\u001b[?7l')
   })
 
+  it('is narrower than the terminal, because a line that wraps could not be erased', () => {
+    const to = Object.assign(stream(true), { columns: 40 })
+    const progress = new ProgressBar({ stream: to, now: () => 0 })
+    progress.show('n4 is 10 entries behind', 0.5)
+    progress.end()
+    expect(to.written.find((text) => text.startsWith('[#'))).toHaveLength(39)
+  })
+
   it('is shown as one line every few seconds if the output is not a terminal', () => {
     const to = stream(false)
     let now = 0

@@ -72,10 +72,10 @@ describe('clock skew', () => {
       const { steps, dataAtRisk, ifLost } = alarmFinding('n1', text)
       expect(JSON.stringify(steps)).not.toContain('all nodes')
       expect(ifLost).toMatchObject({
-        condition: expect.stringContaining('the clocks are right'),
+        condition: expect.stringContaining('the clocks are right, you cannot wait'),
         steps: [{ text: 'Stop all nodes, and then start them again.' }],
       })
-      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history.*Longer TTLs/)
+      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history.*Longer TTLs are cut/)
     }
   })
 
