@@ -15,10 +15,11 @@ const commits: Readonly<Record<string, string>> = {
   '0.7.3': '0758a89e08857c00b17d57be6d880a871394cb43',
   '0.7.4': 'ffc111e71108f5fb0b7cba71fbf2aa40db4190e4',
   '0.7.5': '9ade8a8dba2a1f43724d5ad9ceda3a821cd7d12e',
+  '0.7.6': '9d7c447f803c9d86d128dcbe2c5851a23f109d26',
 }
 
 /** The release whose surface and formats the tests pin. */
-export const lastRelease = '0.7.5'
+export const lastRelease = '0.7.6'
 
 /** Throws if the version was not released. */
 export function commitOf(version: string): string {

@@ -182,6 +182,7 @@ export const lifeCases = {
   'from-0.7.3': () => upgradeDeployed('0.7.3'),
   'from-0.7.4': () => upgradeDeployed('0.7.4'),
   'from-0.7.5': () => upgradeDeployed('0.7.5'),
+  'from-0.7.6': () => upgradeDeployed('0.7.6'),
   'by-hand': byHand,
   arm64,
 }
