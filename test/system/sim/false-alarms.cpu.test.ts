@@ -8,7 +8,7 @@ import { Random } from '../../../src/testing/simulator/random.ts'
 import { World } from '../../../src/testing/simulator/world.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
 import { Cluster } from './cluster.ts'
-import type { Setting } from './faults/incidents.ts'
+import { join, type Setting } from './faults/incidents.ts'
 import { focusOf } from './mutant-run.ts'
 import { Commands } from './operator/commands.ts'
 import { Operator } from './operator/operator.ts'
@@ -116,4 +116,67 @@ it('the replacement of a voter may vote, although no leader listed the members w
     commands.start(lost)
     await settle()
     while (!observer.committedConfiguration.voters.includes(lost.peer)) await world.sleep(100)
+  }))
+
+it('the operator gives a restored node the current cluster.yml before a recovery from it', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, dataLoss, settle } = setting
+    const [n1, restored, n3] = cluster.machines
+    assert(n1 !== undefined && restored !== undefined && n3 !== undefined)
+    const copy = await restored.copy()
+    await join(setting, { readOnly: false })
+    await join(setting, { readOnly: false })
+    await cluster.heal()
+    dataLoss.begin()
+    await cluster.world.sleep(1000)
+    await commands.stop(restored)
+    await cluster.lose(n1)
+    await cluster.lose(n3)
+    cluster.noteDataFault(restored, 'older copy')
+    restored.restoredLabel = 'today'
+    await restored.putBack(copy)
+    // `commands.start` would bring the node's `cluster.yml` up to date.
+    cluster.switchedOff.delete(restored)
+    restored.start()
+    await cluster.world.sleep(5000)
+    expect(restored.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
+      expect.objectContaining({ action: 'recover', members: [restored.id] }),
+    )
+    await settle()
+    await dataLoss.check()
+  }))
+
+it('emptied members may bootstrap again beside a removed member that has kept its data', () =>
+  play(3, async ({ cluster, commands }) => {
+    const { observer, world } = cluster
+    const [emptied, renewed, removed] = cluster.machines
+    assert(emptied !== undefined && renewed !== undefined && removed !== undefined)
+    expect(await commands.remove(removed)).toBe(true)
+    await commands.stop(renewed)
+    await commands.empty(emptied)
+    await commands.renew(renewed)
+    commands.start(emptied)
+    commands.start(renewed)
+    await world.sleep(5000)
+    expect(cluster.machines.map((machine) => observer.isInOtherCluster(machine))).toEqual([true, true, false])
+    expect(removed.node?.internals).toBeDefined()
+  }))
+
+it('the operator stops a removed member that claims a node of the new cluster', () =>
+  play(3, async ({ cluster, commands, settle }) => {
+    const { intendedMembers, world } = cluster
+    const removed = intendedMembers.findLast((machine) => machine !== cluster.leader)
+    assert(removed !== undefined)
+    // A stopped node misses its removal, so it dials the members again later.
+    await commands.stop(removed)
+    expect(await commands.remove(removed)).toBe(true)
+    const members = cluster.intendedMembers
+    for (const machine of members) await commands.empty(machine)
+    for (const machine of members) commands.start(machine)
+    await world.sleep(2000)
+    commands.start(removed)
+    await world.sleep(2000)
+    expect(members[0]?.node?.diagnosis()).toMatchObject([{ problem: 'second-cluster' }])
+    await settle()
+    expect(servingMembers(cluster)).toHaveLength(2)
   }))

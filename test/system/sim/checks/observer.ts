@@ -187,22 +187,30 @@ export class Observer {
       const inside = machine.node?.internals
       if (inside === undefined) continue
       if (this.isInOtherCluster(machine)) {
-        // A second cluster is acceptable only if all initial members have lost their data, because then none
-        // can know of the first.
-        const knowing = this.#machines.filter(
-          ({ id, peer }) => this.#initialMembers.includes(id) && !this.#durability.hasLost(peer),
-        )
-        this.#must(
-          knowing.length === 0,
-          'no cluster is founded beside one that lives',
-          () => `by ${machine.id}`,
-        )
+        this.#checkSecondCluster(machine, inside)
         continue
       }
       this.#must(machine.hasState, 'the log names a state that is there (rule 6)', () => machine.id)
       this.#oracle.bootstrapped(inside.wal.base.bootstrapRecord)
       this.#checkMachine(machine, inside)
     }
+  }
+
+  /**
+   * A second cluster is acceptable only if no initial member could have told its nodes of the first. A removed
+   * member can do so only if their configuration files still list it. A machine with a new key is empty until
+   * the first cluster has added that key.
+   */
+  #checkSecondCluster(machine: Watched, { wal }: Inside): void {
+    const { members } = this.committedConfiguration
+    const listed = wal.base.bootstrapRecord.configuration.members.map(({ peer }) => peer)
+    const everMembers = this.configurationsFrom(0).flatMap((configuration) => configuration.members)
+    const asked = [...members, ...listed.filter((peer) => everMembers.includes(peer))]
+    const knowing = this.#machines.filter(
+      ({ id, peer }) =>
+        this.#initialMembers.includes(id) && asked.includes(peer) && !this.#durability.hasLost(peer),
+    )
+    this.#must(knowing.length === 0, 'no cluster is founded beside one that lives', () => `by ${machine.id}`)
   }
 
   #checkMachine(machine: Watched, inside: Inside): void {

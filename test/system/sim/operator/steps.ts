@@ -20,6 +20,9 @@ type Origin = { readonly finding: Finding; readonly asked: Machine }
 
 type Tools = { readonly commands: Commands; readonly dataLoss: DataLossCheck }
 
+/** A node serves again this many milliseconds after the last claim by a member of another cluster. */
+const claimMs = 120_000
+
 export class Steps {
   readonly #cluster: Cluster
   readonly #commands: Commands
@@ -146,6 +149,13 @@ export class Steps {
         `${machine.id} is to be recovered`,
       )
     }
+    // A copy does not list the members that were added later. So the manual says to start the node with the
+    // current `cluster.yml` before a recovery (`docs/recovery.md`, "trivet recover refuses").
+    const isDeclaredCopy = machine.restoredLabel !== undefined && dataFaults.has(machine, 'older copy')
+    if (isDeclaredCopy && !this.#listsIntendedMembers(machine)) {
+      this.#commands.start(machine)
+      return 'look again'
+    }
     const decision = await runRecover(this.#cluster, machine, {
       salvage,
       beforeChange: () => {
@@ -195,10 +205,12 @@ export class Steps {
 
   /**
    * Executes a step that asks the operator to check something. After the faults, only an outdated
-   * `cluster.yml` or a wrong state can still be found.
+   * `cluster.yml`, a wrong state or a removed node that still runs can be found.
    */
   async #check({ members }: Step, { finding: { problem }, asked }: Origin): Promise<Outcome> {
     if (problem === 'states-differ') return this.#deleteWrongState()
+    // For a stopped node, `second-cluster` is a refusal of `trivet recover`, and no claim.
+    if (problem === 'second-cluster' && asked.isRunning) return this.#stopLeftover(members)
     const namesFormerMember = members.some(
       (id) => !this.#cluster.intendedMembers.some((one) => one.id === id),
     )
@@ -209,6 +221,16 @@ export class Steps {
     }
     if (problem !== 'restore-refused' || this.#listsIntendedMembers(asked)) return 'nothing to do'
     this.#commands.start(asked)
+    return 'look again'
+  }
+
+  /** Discards a removed node of the first cluster that keeps a node of the second cluster from serving. */
+  async #stopLeftover(ids: readonly string[]): Promise<Outcome> {
+    const { running, intendedMembers, world } = this.#cluster
+    const leftover = running.find((machine) => ids.includes(machine.id) && !intendedMembers.includes(machine))
+    if (leftover === undefined) return 'nothing to do'
+    await this.#cluster.lose(leftover)
+    await world.sleep(claimMs)
     return 'look again'
   }
 
