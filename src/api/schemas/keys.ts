@@ -74,7 +74,7 @@ export const IncrementRequest = closedObject(
       Type.Union(
         [
           Type.Integer({ minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER }),
-          Type.String({ pattern: '^(0|-?[1-9][0-9]{0,18})$' }),
+          Type.String({ pattern: '^(0|-?[1-9][0-9]{0,18})$', description: 'An integer in decimal digits' }),
         ],
         { description: 'The amount to add, 1 by default; beyond 2^53 as decimal text. Signed, 64 bits' },
       ),
