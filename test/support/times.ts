@@ -1,4 +1,4 @@
-// Matchers for times that stay valid however long a test takes.
+// Times, and matchers for them, that stay valid whenever a test runs and however long it takes.
 
 import { expect } from 'vitest'
 
@@ -14,4 +14,9 @@ export function timeSince(began: number, ms = 0): unknown {
     (time: Date | number) => Number(time) - ms >= began - skewMs && Number(time) - ms <= Date.now() + skewMs,
     `${ms} ms after a moment since ${new Date(began).toISOString()}`,
   )
+}
+
+/** A date such as `2028-01-31`, for an expiry that must lie in the future. */
+export function dayInAYear(): string {
+  return new Date(Date.now() + 365 * 86_400_000).toISOString().slice(0, 10)
 }

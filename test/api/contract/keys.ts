@@ -3,6 +3,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { bootstrapRecord } from '../../support/bootstrap.ts'
+import { dayInAYear } from '../../support/times.ts'
 import type { ContractFixture } from './contract.ts'
 
 export function describeKeys({ as, expectProblem, put, url }: ContractFixture): void {
@@ -447,10 +448,11 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
     })
 
     test("a key's expiry may be given as an absolute time", async () => {
-      const expiresAt = '2031-05-06T07:08:09.123Z'
+      const day = dayInAYear()
+      const expiresAt = `${day}T07:08:09.123Z`
       await as('PUT', `${path}?expires=${expiresAt}`, { body: 'x' })
       expect((await as('GET', path)).headers['trivet-expires']).toBe(expiresAt)
-      for (const query of ['expires=2031-05-06', `expires=${expiresAt}&ttl=1h`]) {
+      for (const query of [`expires=${day}`, `expires=${expiresAt}&ttl=1h`]) {
         expectProblem(await as('PUT', `${path}?${query}`, { body: 'x' }), 400, 'invalid-request', 'expires')
       }
     })

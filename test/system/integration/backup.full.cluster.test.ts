@@ -10,8 +10,10 @@ import { expect, test } from 'vitest'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { clientOf, type ProcessCluster, startProcessCluster } from '../../support/process-cluster.ts'
+import { dayInAYear } from '../../support/times.ts'
 
 const count = 100_000
+const firstExpiry = Date.parse(dayInAYear())
 
 /**
  * The lines to import, in the export format: binary values of 0 to 300 bytes with content types. Every third
@@ -22,7 +24,7 @@ function lines(): string {
   for (let n = 0; n < count; n++) {
     const noise = createHash('sha512').update(String(n)).digest()
     const value = Buffer.concat(Array.from({ length: 5 }, () => noise)).subarray(0, n % 301)
-    const expires = n % 3 === 0 ? { expires: new Date(Date.UTC(2040, 0, 1) + n * 1001).toISOString() } : {}
+    const expires = n % 3 === 0 ? { expires: new Date(firstExpiry + n * 1001).toISOString() } : {}
     const row = {
       key: `k/${noise.toString('hex', 0, 4)}/${n}`,
       value: value.toString('base64'),
