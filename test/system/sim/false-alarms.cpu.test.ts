@@ -6,13 +6,14 @@ import type { Finding, Step } from '../../../src/protocol/diagnosis.ts'
 import { History } from '../../../src/testing/linearizability/history.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { World } from '../../../src/testing/simulator/world.ts'
+import { changeThrough } from '../../support/node-calls.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
-import { Cluster } from './cluster.ts'
+import { Cluster, token } from './cluster.ts'
 import { join, type Setting } from './faults/incidents.ts'
 import { focusOf } from './mutant-run.ts'
 import { Commands } from './operator/commands.ts'
 import { Operator } from './operator/operator.ts'
-import { servingMembers } from './operator/service.ts'
+import { isReady, isRecovered, servingMembers } from './operator/service.ts'
 import { Steps } from './operator/steps.ts'
 import { planOf } from './plan.ts'
 
@@ -118,33 +119,39 @@ it('the replacement of a voter may vote, although no leader listed the members w
     while (!observer.committedConfiguration.voters.includes(lost.peer)) await world.sleep(100)
   }))
 
-it('the operator gives a restored node the current cluster.yml before a recovery from it', () =>
-  play(3, async (setting) => {
-    const { cluster, commands, dataLoss, settle } = setting
-    const [n1, restored, n3] = cluster.machines
-    assert(n1 !== undefined && restored !== undefined && n3 !== undefined)
-    const copy = await restored.copy()
-    await join(setting, { readOnly: false })
-    await join(setting, { readOnly: false })
-    await cluster.heal()
-    dataLoss.begin()
-    await cluster.world.sleep(1000)
-    await commands.stop(restored)
-    await cluster.lose(n1)
-    await cluster.lose(n3)
-    cluster.noteDataFault(restored, 'older copy')
-    restored.restoredLabel = 'today'
-    await restored.putBack(copy)
-    // `commands.start` would bring the node's `cluster.yml` up to date.
-    cluster.switchedOff.delete(restored)
-    restored.start()
-    await cluster.world.sleep(5000)
-    expect(restored.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
-      expect.objectContaining({ action: 'recover', members: [restored.id] }),
-    )
-    await settle()
-    await dataLoss.check()
-  }))
+it.each([
+  { copy: 'declared', label: 'today' },
+  { copy: 'undeclared', label: undefined },
+])(
+  'the operator gives the current cluster.yml to a node on a copy before a recovery from it: $copy',
+  ({ label }) =>
+    play(3, async (setting) => {
+      const { cluster, commands, dataLoss, settle } = setting
+      const [n1, restored, n3] = cluster.machines
+      assert(n1 !== undefined && restored !== undefined && n3 !== undefined)
+      const copy = await restored.copy()
+      await join(setting, { readOnly: false })
+      await join(setting, { readOnly: false })
+      await cluster.heal()
+      dataLoss.begin()
+      await cluster.world.sleep(1000)
+      await commands.stop(restored)
+      await cluster.lose(n1)
+      await cluster.lose(n3)
+      cluster.noteDataFault(restored, 'older copy')
+      restored.restoredLabel = label
+      await restored.putBack(copy)
+      // `commands.start` would bring the node's `cluster.yml` up to date.
+      cluster.switchedOff.delete(restored)
+      restored.start()
+      await cluster.world.sleep(5000)
+      expect(restored.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
+        expect.objectContaining({ action: 'recover', members: [restored.id] }),
+      )
+      await settle()
+      await dataLoss.check()
+    }),
+)
 
 it('emptied members may bootstrap again beside a removed member that has kept its data', () =>
   play(3, async ({ cluster, commands }) => {
@@ -179,4 +186,52 @@ it('the operator stops a removed member that claims a node of the new cluster', 
     expect(members[0]?.node?.diagnosis()).toMatchObject([{ problem: 'second-cluster' }])
     await settle()
     expect(servingMembers(cluster)).toHaveLength(2)
+  }))
+
+it('the nodes of a new cluster may use the incarnations that they had in the first cluster', () =>
+  play(3, async ({ cluster, commands }) => {
+    const { machines, world } = cluster
+    /** Writes through each follower, and returns the followers' names with their incarnations. */
+    const forwardWrites = async (): Promise<ReadonlySet<string>> => {
+      const used = new Set<string>()
+      for (const { node, peer, process } of machines) {
+        if (node?.status?.role !== 'follower') continue
+        const options = { token, store: 'default', deadline: world.now + 1000 }
+        await process.runClientCall(() => changeThrough(node, { type: 'set', key: 'k', value: 'v' }, options))
+        used.add(`${peer} ${node.internals?.machine?.incarnationOf(peer)}`)
+      }
+      return used
+    }
+    const first = await forwardWrites()
+    for (const machine of machines) await commands.empty(machine)
+    for (const machine of machines) commands.start(machine)
+    await world.sleep(5000)
+    expect(first.intersection(await forwardWrites()).size).toBeGreaterThan(0)
+  }))
+
+it('the operator lists a removed node in cluster.yml after a recovery from that node', () =>
+  play(3, async ({ cluster, commands, settle }) => {
+    const removed = cluster.machines.findLast((machine) => machine !== cluster.leader)
+    assert(removed !== undefined)
+    await commands.stop(removed)
+    expect(await commands.remove(removed)).toBe(true)
+    for (const machine of cluster.intendedMembers) await commands.empty(machine)
+    // All nodes start with their first `cluster.yml`, so the emptied nodes find the removed node.
+    cluster.switchedOff.clear()
+    for (const machine of cluster.machines) machine.start()
+    await settle()
+    expect(isRecovered(removed)).toBe(true)
+    expect(cluster.machines.map(isReady)).toEqual([true, true, true])
+  }))
+
+it('an outsider asks the current members, after all initial members are gone', () =>
+  play(1, async (setting) => {
+    const { cluster, commands, settle } = setting
+    const [initial] = cluster.machines
+    assert(initial !== undefined)
+    await join(setting, { readOnly: false })
+    expect(await commands.remove(initial)).toBe(true)
+    await cluster.lose(initial)
+    await settle()
+    expect(await cluster.bootstrapsAnother()).toBe(false)
   }))

@@ -319,7 +319,8 @@ export class Observer {
 
   /** Checks a message that is being sent. */
   sent(from: string, message: PeerMessage): void {
-    if (this.#hasStoppedChecks) return
+    const sender = this.#observed.machineOf(from)
+    if (this.#hasStoppedChecks || (sender !== undefined && this.isInOtherCluster(sender))) return
     if (message.type === 'raft') this.#promised(from, message.message)
     if (message.type === 'forward') this.#proposals.named(from, message.batch.incarnation)
     if (message.type !== 'status' || message.time === undefined) return

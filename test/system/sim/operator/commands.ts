@@ -6,7 +6,7 @@ import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { isDefect } from '../checks/node-reports.ts'
 import { addressOf, type Cluster } from '../cluster.ts'
-import { inService, isReady } from './service.ts'
+import { inService, isReady, isRecovered } from './service.ts'
 
 /** A command waits this many milliseconds for a ready node, and then as long for its response. */
 const timeoutMs = 5000
@@ -33,13 +33,17 @@ export class Commands {
     if (machine.isRunning) await machine.crash()
   }
 
-  /** Starts the node with a `cluster.yml` that lists all intended members. */
+  /**
+   * Starts the node with a `cluster.yml` that lists all intended members. The file also lists the nodes of a
+   * recovered cluster, because the advice asks for that, and a recovery may begin at a removed node.
+   */
   start(machine: Machine): void {
-    const { switchedOff, world, intendedMembers } = this.#cluster
+    const { switchedOff, world, intendedMembers, machines } = this.#cluster
     switchedOff.delete(machine)
     if (!machine.mayStart) return
-    const others = intendedMembers.filter(({ id }) => id !== machine.id)
-    const nodes = (intendedMembers.includes(machine) ? intendedMembers : [...others, machine]).map(addressOf)
+    const listed = machines.filter((one) => intendedMembers.includes(one) || isRecovered(one))
+    const others = listed.filter(({ id }) => id !== machine.id)
+    const nodes = (listed.includes(machine) ? listed : [...others, machine]).map(addressOf)
     machine.settings = { ...machine.settings, nodes }
     world.transcript.write(`${machine.id} starts`)
     machine.start()

@@ -149,10 +149,10 @@ export class Steps {
         `${machine.id} is to be recovered`,
       )
     }
-    // A copy does not list the members that were added later. So the manual says to start the node with the
-    // current `cluster.yml` before a recovery (`docs/recovery.md`, "trivet recover refuses").
-    const isDeclaredCopy = machine.restoredLabel !== undefined && dataFaults.has(machine, 'older copy')
-    if (isDeclaredCopy && !this.#listsIntendedMembers(machine)) {
+    // A copy does not list the members that were added later. So the manual says to start the node with
+    // `--restored` and the current `cluster.yml` first (`docs/recovery.md`, "trivet recover refuses").
+    if (dataFaults.has(machine, 'older copy') && !this.#listsIntendedMembers(machine)) {
+      this.#declareRestored(machine)
       this.#commands.start(machine)
       return 'look again'
     }
