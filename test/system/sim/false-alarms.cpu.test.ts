@@ -9,7 +9,7 @@ import { World } from '../../../src/testing/simulator/world.ts'
 import { changeThrough } from '../../support/node-calls.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
 import { Cluster, token } from './cluster.ts'
-import { join, type Setting } from './faults/incidents.ts'
+import { incidents, join, type Setting } from './faults/incidents.ts'
 import { focusOf } from './mutant-run.ts'
 import { Commands } from './operator/commands.ts'
 import { Operator } from './operator/operator.ts'
@@ -235,3 +235,31 @@ it('an outsider asks the current members, after all initial members are gone', (
     await settle()
     expect(await cluster.bootstrapsAnother()).toBe(false)
   }))
+
+it('a duplicate process on a copy may acknowledge writes that its original lacks', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, dataLoss } = setting
+    const id = await incidents.get('a twin on a copy')?.(setting)
+    const original = cluster.machines.find((machine) => machine.id === id)
+    const [withOriginal, withTwin] = cluster.machines.filter((machine) => machine !== original)
+    const [twin] = cluster.twins
+    assert(original && withOriginal && twin && withTwin)
+    // The two quorums take turns here. In a run, they form while the two processes displace each other.
+    for (const machine of [original, withOriginal]) await commands.stop(machine)
+    dataLoss.begin()
+    await cluster.world.sleep(3000)
+    await dataLoss.pause()
+    for (const machine of [twin, withTwin]) await commands.stop(machine)
+    for (const machine of [original, withOriginal]) commands.start(machine)
+    await dataLoss.check()
+    expect(cluster.counts.get('runs that lose acknowledged writes')).toBe(1)
+  }))
+
+it.each([
+  { upgradeAfter: 0.5, upgradeHeldFor: 2, hasIncident: false },
+  { upgradeAfter: 0.5, upgradeHeldFor: 0.8, hasIncident: true },
+  { upgradeAfter: undefined, upgradeHeldFor: 2, hasIncident: true },
+])('only a cluster that gets command version 9 has an incident: %j', ({ hasIncident, ...upgrade }) => {
+  const { incident } = planOf(1, { plan: { ...upgrade, incident: 'a twin on a copy' } })
+  expect(incident !== undefined).toBe(hasIncident)
+})

@@ -235,7 +235,17 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     }
     return known
   }
-  return { ...plan, ...swarm?.plan, ...focus.plan, faultFrequency }
+  return withoutEarlyIncident({ ...plan, ...swarm?.plan, ...focus.plan, faultFrequency })
+}
+
+/**
+ * A cluster that holds its upgrade from command version 8 to the end of the run never gets version 9. Trivet
+ * promises nothing for an incident before that version.
+ */
+function withoutEarlyIncident(plan: Plan): Plan {
+  const { upgradeAfter, upgradeHeldFor = 0, incident = '' } = plan
+  const isEarly = upgradeAfter !== undefined && upgradeHeldFor > 1 && incidents.has(incident)
+  return isEarly ? { ...plan, incident: undefined } : plan
 }
 
 /** The faults that change a member's data, identity or time. */

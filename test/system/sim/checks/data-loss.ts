@@ -32,6 +32,8 @@ export class DataLossCheck {
   /** The keys that a second cluster, rather than the original one, has acknowledged. */
   readonly #keysOfOtherCluster: string[] = []
   #exempted: ReadonlySet<string> = new Set()
+  /** A duplicate process on a copy, and how many keys were acknowledged before the copy. */
+  #duplicate: { readonly machine: Machine; readonly keysBefore: number } | undefined
   readonly #choices: Choice[] = []
   #attempts = 0
   #writing: Promise<void> | undefined
@@ -67,6 +69,14 @@ export class DataLossCheck {
    */
   exemptSecondClusters(): void {
     this.#exempted = new Set([...this.#exempted, ...this.#keysOfOtherCluster])
+  }
+
+  /**
+   * Like `exempt`, but only for the writes from now on, and only for as long as this duplicate process serves.
+   * It votes beside its original, so two quorums may share no process. Call it when the copy is made.
+   */
+  exemptWhileServing(machine: Machine): void {
+    this.#duplicate = { machine, keysBefore: this.#keys.length }
   }
 
   /** Records the available directories. Call it before a recovery from the stopped `machine`. */
@@ -163,6 +173,8 @@ export class DataLossCheck {
     world.transcript.traceDetail(() => `${machine.id} acknowledges ${key}`)
     this.#keys.push(key)
     if (this.#cluster.observer.isInOtherCluster(machine)) this.#keysOfOtherCluster.push(key)
+    if (this.#duplicate !== undefined && isReady(this.#duplicate.machine))
+      this.#exempted = new Set([...this.#exempted, ...this.#keys.slice(this.#duplicate.keysBefore)])
     return machine
   }
 }
