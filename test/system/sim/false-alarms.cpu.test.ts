@@ -263,3 +263,21 @@ it.each([
   const { incident } = planOf(1, { plan: { ...upgrade, incident: 'a twin on a copy' } })
   expect(incident !== undefined).toBe(hasIncident)
 })
+
+it('the operator repeats a recovery that was refused because of a removed node', () =>
+  play(3, async ({ cluster, commands, settle }) => {
+    const { leader, machines, network, world } = cluster
+    const [survivor, removed] = machines.filter((machine) => machine !== leader)
+    assert(leader !== undefined && survivor !== undefined && removed !== undefined)
+    // Only the removed node hears that its removal is committed, so it seems to have later writes.
+    const commitIndexOf = ({ node }: typeof leader) => node?.status?.commitIndex ?? 0
+    const before = commitIndexOf(leader)
+    void commands.remove(removed)
+    while (commitIndexOf(leader) === before) await world.sleep(0.01)
+    network.partition([leader.peer], [survivor.peer])
+    await world.sleep(50)
+    await cluster.lose(leader)
+    expect(commitIndexOf(removed)).toBeGreaterThan(commitIndexOf(survivor))
+    await settle()
+    expect(isRecovered(survivor)).toBe(true)
+  }))

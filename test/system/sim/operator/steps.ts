@@ -209,17 +209,30 @@ export class Steps {
    */
   async #check({ members }: Step, { finding: { problem }, asked }: Origin): Promise<Outcome> {
     if (problem === 'states-differ') return this.#deleteWrongState()
-    // For a stopped node, `second-cluster` is a refusal of `trivet recover`, and no claim.
-    if (problem === 'second-cluster' && asked.isRunning) return this.#stopLeftover(members)
+    // For a stopped node, these findings are refusals of `trivet recover`.
+    if (problem === 'unknown-members' && !asked.isRunning) return this.#discardRemoved(members, asked)
+    if (problem === 'second-cluster' && asked.isRunning && this.#cluster.observer.isInOtherCluster(asked))
+      return this.#stopLeftover(members)
     const namesFormerMember = members.some(
       (id) => !this.#cluster.intendedMembers.some((one) => one.id === id),
     )
-    if (problem === 'unknown-members' && asked.isRunning && namesFormerMember) {
+    if (problem === 'unknown-members' && namesFormerMember) {
       await this.#commands.stop(asked)
       this.#commands.start(asked)
       return 'look again'
     }
     if (problem !== 'restore-refused' || this.#listsIntendedMembers(asked)) return 'nothing to do'
+    this.#commands.start(asked)
+    return 'look again'
+  }
+
+  /** Discards those of the nodes that report their own removal, and returns to the node that they have held up. */
+  async #discardRemoved(ids: readonly string[], asked: Machine): Promise<Outcome> {
+    const removed = this.#cluster.running.filter(
+      ({ id, node }) => ids.includes(id) && node?.diagnosis().some(({ problem }) => problem === 'removed'),
+    )
+    if (removed.length === 0) return 'nothing to do'
+    for (const machine of removed) await this.#cluster.lose(machine)
     this.#commands.start(asked)
     return 'look again'
   }
