@@ -250,6 +250,8 @@ it('a duplicate process on a copy may acknowledge writes that its original lacks
     await cluster.world.sleep(3000)
     await dataLoss.pause()
     for (const machine of [twin, withTwin]) await commands.stop(machine)
+    // A recovery may also pass over those writes.
+    await dataLoss.noteChoice(original)
     for (const machine of [original, withOriginal]) commands.start(machine)
     await dataLoss.check()
     expect(cluster.counts.get('runs that lose acknowledged writes')).toBe(1)

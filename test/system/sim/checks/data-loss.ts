@@ -34,6 +34,7 @@ export class DataLossCheck {
   #exempted: ReadonlySet<string> = new Set()
   /** A duplicate process on a copy, and how many keys were acknowledged before the copy. */
   #duplicate: { readonly machine: Machine; readonly keysBefore: number } | undefined
+  #keysBesideDuplicate: ReadonlySet<string> = new Set()
   readonly #choices: Choice[] = []
   #attempts = 0
   #writing: Promise<void> | undefined
@@ -72,8 +73,8 @@ export class DataLossCheck {
   }
 
   /**
-   * Like `exempt`, but only for the writes from now on, and only for as long as this duplicate process serves.
-   * It votes beside its original, so two quorums may share no process. Call it when the copy is made.
+   * Allows the loss of the writes from now until this duplicate process last serves, also by a recovery. It
+   * votes beside its original, so two quorums may share no process. Call it when the copy is made.
    */
   exemptWhileServing(machine: Machine): void {
     this.#duplicate = { machine, keysBefore: this.#keys.length }
@@ -115,7 +116,7 @@ export class DataLossCheck {
     )
     const lost = this.#keys.filter((_, at) => items[at] === undefined)
     if (lost.length === 0) return
-    const silent = lost.filter((key) => !this.#exempted.has(key))
+    const silent = lost.filter((key) => !this.#exempted.has(key) && !this.#keysBesideDuplicate.has(key))
     if (silent.length > 0)
       observer.reportViolation('no acknowledged write is lost without a warning', silent.join(', '))
     this.#cluster.count('runs that lose acknowledged writes')
@@ -127,8 +128,9 @@ export class DataLossCheck {
    * directories that each have writes that the other lacks are equally good.
    */
   async #checkChoice({ chosen, others }: Choice): Promise<void> {
+    const safeKeys = this.#keys.filter((key) => !this.#keysBesideDuplicate.has(key))
     const keysOf = ({ id, peer, directory }: Source): Promise<ReadonlySet<string>> =>
-      keysAfterRecovery(this.#cluster.build(id, { peer }), { directory, store, keys: this.#keys })
+      keysAfterRecovery(this.#cluster.build(id, { peer }), { directory, store, keys: safeKeys })
     const kept = await keysOf(chosen)
     for (const other of others) {
       const keys = await keysOf(other)
@@ -174,7 +176,7 @@ export class DataLossCheck {
     this.#keys.push(key)
     if (this.#cluster.observer.isInOtherCluster(machine)) this.#keysOfOtherCluster.push(key)
     if (this.#duplicate !== undefined && isReady(this.#duplicate.machine))
-      this.#exempted = new Set([...this.#exempted, ...this.#keys.slice(this.#duplicate.keysBefore)])
+      this.#keysBesideDuplicate = new Set(this.#keys.slice(this.#duplicate.keysBefore))
     return machine
   }
 }
