@@ -73,10 +73,10 @@ export class DataLossCheck {
   }
 
   /**
-   * Allows the loss of the writes from now until this duplicate process last serves, also by a recovery. It
+   * Allows the loss of the writes from now until this duplicate process stops, also by a recovery. It
    * votes beside its original, so two quorums may share no process. Call it when the copy is made.
    */
-  exemptWhileServing(machine: Machine): void {
+  exemptBesideDuplicate(machine: Machine): void {
     this.#duplicate = { machine, keysBefore: this.#keys.length }
   }
 
@@ -175,7 +175,7 @@ export class DataLossCheck {
     world.transcript.traceDetail(() => `${machine.id} acknowledges ${key}`)
     this.#keys.push(key)
     if (this.#cluster.observer.isInOtherCluster(machine)) this.#keysOfOtherCluster.push(key)
-    if (this.#duplicate !== undefined && isReady(this.#duplicate.machine))
+    if (this.#duplicate?.machine.isRunning)
       this.#keysBesideDuplicate = new Set(this.#keys.slice(this.#duplicate.keysBefore))
     return machine
   }
