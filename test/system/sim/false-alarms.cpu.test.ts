@@ -8,6 +8,7 @@ import { Random } from '../../../src/testing/simulator/random.ts'
 import { World } from '../../../src/testing/simulator/world.ts'
 import { changeThrough } from '../../support/node-calls.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
+import { LogTimeCheck } from './checks/log-time.ts'
 import { Cluster, token } from './cluster.ts'
 import { incidents, join, type Setting } from './faults/incidents.ts'
 import { focusOf } from './mutant-run.ts'
@@ -283,3 +284,27 @@ it('the operator repeats a recovery that was refused because of a removed node',
     await settle()
     expect(isRecovered(survivor)).toBe(true)
   }))
+
+it('the log time of a deposed leader shortens no TTL, because its entry is never committed', () => {
+  const check = new LogTimeCheck(() => 0)
+  const [deposed, leader] = [{}, {}]
+  check.counts(deposed)
+  check.counts(leader)
+  check.observeLogTime(leader, { logTime: 1000, term: 3 })
+  expect(check.observeLogTime(deposed, { logTime: 4000, term: 2 })).toBeUndefined()
+  expect(check.observeLogTime(leader, { logTime: 4000, term: 3 })).toBe('a TTL of 3000 ms lasted 0 ms')
+})
+
+it.each([
+  { row: 'local', key: '0084', isAllowed: true },
+  { row: 'replicated', key: '0184', isAllowed: false },
+])('a verified node may still stop for a corrupt $row row: $isAllowed', async ({ key, isAllowed }) => {
+  const run = play(3, async ({ cluster }) => {
+    const [machine] = cluster.machines
+    assert(machine !== undefined)
+    machine.hadDataFault = true
+    const message = `ALARM: The state on this disk is corrupt: the row ${key} fails its checksum.`
+    cluster.reports.ended(machine, new Error(message))
+  })
+  await (isAllowed ? expect(run).resolves.toBeUndefined() : expect(run).rejects.toThrow('only for a reason'))
+})

@@ -41,6 +41,8 @@ export class LogTimeCheck {
     if (!this.#counting.has(process)) return undefined
     const latest = { logTime, term, at: this.#now() }
     const from = this.#from ?? latest
+    // A later leader exists, so this entry can never be committed.
+    if (term < from.term) return undefined
     const ttl = logTime - from.logTime
     const lasted = latest.at - from.at
     this.#from = ttl * 0.9 <= lasted || term !== from.term ? latest : from

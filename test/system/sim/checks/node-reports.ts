@@ -36,6 +36,9 @@ const corruptionEvents: ReadonlySet<LogEvent | undefined> = new Set([
   logEvents.logLost,
 ])
 
+/** Matches the refusal of a second repair for a local row. The keys of those rows begin with the byte 0. */
+const localRowAlarm = /^ALARM: The state on this disk is corrupt: the row 00/
+
 export function isDefect(error: unknown): boolean {
   return !(error instanceof Error) || defects.has(error.name)
 }
@@ -99,7 +102,10 @@ export class NodeReports {
     const cluster = this.#cluster
     const { world, observer, dataFaults } = cluster
     world.transcript.write(`${machine.id} ends by itself: ${error.name}: ${error.message}`)
-    const isExempt = machine.expectsDiskErrors || dataFaults.has(machine) || observer.hasStoppedChecks
+    // A node verifies only its replicated rows, so it can find a corrupt local row after it counts as repaired.
+    const isLateFinding = machine.hadDataFault && localRowAlarm.test(error.message)
+    const isExempt =
+      machine.expectsDiskErrors || dataFaults.has(machine) || isLateFinding || observer.hasStoppedChecks
     if (isDefect(error) || !isExempt) {
       observer.reportViolation(
         'a node ends only for a reason',

@@ -1,7 +1,7 @@
 // Compares the rows of several nodes' LevelDB databases, except for the rows that are local to each node.
 
 import type { StateLevel } from '../../../../src/store/engine/level.ts'
-import { localTable } from '../../../../src/store/rows/row-keys.ts'
+import { replicatedRange } from '../../../../src/store/rows/row-keys.ts'
 
 type Named = { readonly id: string; readonly level: StateLevel }
 
@@ -22,11 +22,8 @@ export async function differences(levels: readonly Named[]): Promise<string | un
 }
 
 async function replicatedRows(level: StateLevel): Promise<Map<string, string>> {
-  const rows = new Map<string, string>()
-  for (const [key, value] of await level.lock.read(() => level.iterator().all())) {
-    if (key[0] !== localTable) rows.set(hex(key), hex(value))
-  }
-  return rows
+  const rows = await level.lock.read(() => level.iterator(replicatedRange).all())
+  return new Map(rows.map(([key, value]) => [hex(key), hex(value)]))
 }
 
 function hex(bytes: Uint8Array): string {
