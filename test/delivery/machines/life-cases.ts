@@ -119,14 +119,15 @@ async function upgradeDeployed(version: string): Promise<void> {
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  await fails(compareUnit, /differ/)
+  const hasOlderUnit = version !== '0.7.6'
+  await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
   await besideWriter(async () => {
     const output = await follow(
       'upgrading',
       'Upgrade with systemd',
       /Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
-    assert.match(output, /update the daily backup on n1/)
+    if (hasOlderUnit) assert.match(output, /update the daily backup on n1/)
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
