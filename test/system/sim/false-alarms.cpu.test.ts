@@ -308,3 +308,24 @@ it.each([
   })
   await (isAllowed ? expect(run).resolves.toBeUndefined() : expect(run).rejects.toThrow('only for a reason'))
 })
+
+it.each([
+  { voters: 3, isAllowed: true },
+  { voters: 2, isAllowed: false },
+])(
+  'a clone of one of $voters voters excuses a broken invariant: $isAllowed',
+  async ({ voters, isAllowed }) => {
+    const run = play(voters, async (setting) => {
+      const { machines, reports } = setting.cluster
+      await incidents.get('a twin on a copy')?.(setting)
+      assert(machines[0] !== undefined)
+      reports.ended(
+        machines[0],
+        Object.assign(new Error('a term has one leader'), { name: 'InvariantError' }),
+      )
+    })
+    await (isAllowed
+      ? expect(run).resolves.toBeUndefined()
+      : expect(run).rejects.toThrow('only for a reason'))
+  },
+)

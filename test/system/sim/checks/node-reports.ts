@@ -106,7 +106,9 @@ export class NodeReports {
     const isLateFinding = machine.hadDataFault && localRowAlarm.test(error.message)
     const isExempt =
       machine.expectsDiskErrors || dataFaults.has(machine) || isLateFinding || observer.hasStoppedChecks
-    if (isDefect(error) || !isExempt) {
+    // Raft's invariants assume that any two quorums share a process.
+    const isCausedByClone = cluster.hasClonedVoter && error.name === 'InvariantError'
+    if ((isDefect(error) && !isCausedByClone) || !isExempt) {
       observer.reportViolation(
         'a node ends only for a reason',
         `${machine.id}: ${error.stack ?? error.message}`,
