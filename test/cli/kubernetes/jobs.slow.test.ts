@@ -64,7 +64,7 @@ it('the backup job keeps the newest backups, and the setup job restores the late
   expect(await job(lost, admin, ...restore)).toMatch(/^4 .*condition-failed/s)
 })
 
-it("the rotation command in docs/kubernetes.md invalidates the Helm chart's admin secret, even after a backup was restored", async () => {
+it("the rotation command in docs/kubernetes.md can be repeated, and replaces the Helm chart's admin secret even after a restore", async () => {
   const inSecret = 'admin-secret-of-the-new-installation'
   const small = { nodes: 1, api: { threads: 0 } }
   await using lost = await start(4, small)
@@ -80,9 +80,14 @@ it("the rotation command in docs/kubernetes.md invalidates the Helm chart's admi
 
   const manual = await readFile(join(import.meta.dirname, '../../../docs/kubernetes.md'), 'utf8')
   const [, recipe = ''] = /\$TRIVET_ADMIN_TOKEN trivet (token rotate [^']+)'/.exec(manual) ?? []
-  const { stdout } = await trivet(recipe.split(' '), { env })
+  const rotate = async (command: string) => String((await trivet(command.split(' '), { env })).stdout).trim()
+  // The first response is lost, so the operator repeats the command with the old secret.
+  await rotate(recipe)
+  expect(await statusOf(await rotate(recipe))).toBe(200)
+
+  const afterLeak = await rotate(recipe.replace(/ --overlap \S+/, ''))
   expect(await statusOf(inSecret)).toBe(401)
-  expect(await statusOf(String(stdout).trim())).toBe(200)
+  expect(await statusOf(afterLeak)).toBe(200)
   // The backup's admin secret is still valid, as the manual warns.
   expect(await statusOf(admin)).toBe(200)
 })
