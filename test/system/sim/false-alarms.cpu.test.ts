@@ -154,6 +154,33 @@ it.each([
     }),
 )
 
+it('the operator gives the current cluster.yml to a node that has missed its removal before a recovery from it', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, dataLoss, settle } = setting
+    const [n1, removed, n3] = cluster.machines
+    assert(n1 !== undefined && removed !== undefined && n3 !== undefined)
+    await commands.stop(removed)
+    await cluster.world.sleep(2000)
+    expect(await commands.remove(removed)).toBe(true)
+    await join(setting, { readOnly: false })
+    await join(setting, { readOnly: false })
+    await cluster.heal()
+    dataLoss.begin()
+    await cluster.world.sleep(1000)
+    await cluster.lose(n1)
+    await cluster.lose(n3)
+    // `commands.start` would bring the node's `cluster.yml` up to date.
+    cluster.switchedOff.delete(removed)
+    removed.start()
+    await cluster.world.sleep(5000)
+    expect(removed.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
+      expect.objectContaining({ action: 'recover', members: [removed.id] }),
+    )
+    await settle()
+    expect(isRecovered(removed)).toBe(false)
+    await dataLoss.check()
+  }))
+
 it('emptied members may bootstrap again beside a removed member that has kept its data', () =>
   play(3, async ({ cluster, commands }) => {
     const { observer, world } = cluster

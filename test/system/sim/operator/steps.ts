@@ -142,17 +142,18 @@ export class Steps {
   }
 
   async #recover(machine: Machine, { salvage = false }: Step): Promise<Outcome> {
-    const { observer, dataFaults } = this.#cluster
+    const { observer, dataFaults, intendedMembers } = this.#cluster
     if (!observer.hasStoppedChecks && dataFaults.isMinority) {
       observer.reportViolation(
         'a cluster whose majority is whole needs no recovery',
         `${machine.id} is to be recovered`,
       )
     }
-    // A copy does not list the members that were added later. So the manual says to start the node with
-    // `--restored` and the current `cluster.yml` first (`docs/recovery.md`, "trivet recover refuses").
-    if (dataFaults.has(machine, 'older copy') && !this.#listsIntendedMembers(machine)) {
-      this.#declareRestored(machine)
+    // A copy or a removed node does not list the members that were added later. So the manual says to start it
+    // with the current `cluster.yml` first (`docs/recovery.md`, "trivet recover refuses").
+    const isCopy = dataFaults.has(machine, 'older copy')
+    if ((isCopy || !intendedMembers.includes(machine)) && !this.#listsIntendedMembers(machine)) {
+      if (isCopy) this.#declareRestored(machine)
       this.#commands.start(machine)
       return 'look again'
     }
