@@ -216,6 +216,56 @@ it('the operator stops a removed member that claims a node of the new cluster', 
     expect(servingMembers(cluster)).toHaveLength(2)
   }))
 
+it('the operator discards a removed node with a cluster of its own, if a recovery waits for that node', () =>
+  play(3, async ({ cluster, commands, settle }) => {
+    const { machines, world } = cluster
+    const [removed, ...members] = machines
+    assert(removed !== undefined)
+    expect(await commands.remove(removed)).toBe(true)
+    cluster.observer.stopChecks()
+    await commands.empty(removed)
+    removed.settings = { ...removed.settings, nodes: removed.settings.nodes.slice(0, 1) }
+    for (const machine of members) await commands.stop(machine)
+    // `commands.start` would bring each `cluster.yml` up to date.
+    cluster.switchedOff.clear()
+    removed.start()
+    await world.sleep(2000)
+    for (const machine of members) {
+      cluster.noteDataFault(machine, 'older copy')
+      machine.restoredLabel = 'today'
+      machine.start()
+    }
+    await world.sleep(5000)
+    expect(members[0]?.node?.diagnosis()[0]?.ifLost?.members).toContain(removed.id)
+    await settle()
+    expect(members.map(isReady)).toEqual([true, true])
+  }))
+
+it('the operator salvages nothing from removed nodes that do not know the later members', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, settle } = setting
+    const initial = [...cluster.machines]
+    const [n1, n2, n3] = initial
+    assert(n1 !== undefined && n2 !== undefined && n3 !== undefined)
+    await commands.stop(n1)
+    expect(await commands.remove(n1)).toBe(true)
+    await join(setting, { readOnly: false })
+    await join(setting, { readOnly: false })
+    expect(await commands.remove(n2)).toBe(true)
+    // Each emptied node gets the first list of members from a node that still has it.
+    for (const emptied of [[n2, n3], [n1]]) {
+      for (const machine of emptied) await commands.empty(machine)
+      cluster.switchedOff.clear()
+      for (const machine of initial) if (!machine.isRunning) machine.start()
+      await cluster.world.sleep(5000)
+    }
+    expect(n1.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(expect.objectContaining({ salvage: true }))
+    // The advice stops n3. This operator then asks only n3, so no other member can tell it to start that node.
+    cluster.world.after(10_000, () => commands.start(n3))
+    await settle()
+    expect(isReady(n3)).toBe(true)
+  }))
+
 it('the nodes of a new cluster may use the incarnations that they had in the first cluster', () =>
   play(3, async ({ cluster, commands }) => {
     const { machines, world } = cluster

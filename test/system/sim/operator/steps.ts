@@ -7,7 +7,7 @@ import type { Cluster } from '../cluster.ts'
 import { hasWrongState } from '../faults/data-fault-tracker.ts'
 import type { Commands } from './commands.ts'
 import { runRecover } from './recover-command.ts'
-import { isReady, servingMembers } from './service.ts'
+import { inService, isReady, servingMembers } from './service.ts'
 
 /**
  * The result of a step. After `look again` or `refused`, the operator skips the remaining steps. A `Finding`
@@ -51,6 +51,20 @@ export class Steps {
       else if (own !== 'nothing to do') return own
     }
     return outcome
+  }
+
+  /**
+   * A copy or a removed node does not list the members that were added later. So the manual says to start it with
+   * the current `cluster.yml` before a recovery (`docs/recovery.md`, "trivet recover refuses"). Returns whether
+   * the stopped node needed that.
+   */
+  startIfOutdated(machine: Machine): boolean {
+    const { dataFaults, intendedMembers } = this.#cluster
+    const isCopy = dataFaults.has(machine, 'older copy')
+    if ((!isCopy && intendedMembers.includes(machine)) || this.#listsIntendedMembers(machine)) return false
+    if (isCopy) this.#declareRestored(machine)
+    this.#commands.start(machine)
+    return true
   }
 
   /** Fails the run if this step costs a member its data or its vote, although harmless steps would do. */
@@ -142,21 +156,14 @@ export class Steps {
   }
 
   async #recover(machine: Machine, { salvage = false }: Step): Promise<Outcome> {
-    const { observer, dataFaults, intendedMembers } = this.#cluster
+    const { observer, dataFaults } = this.#cluster
     if (!observer.hasStoppedChecks && dataFaults.isMinority) {
       observer.reportViolation(
         'a cluster whose majority is whole needs no recovery',
         `${machine.id} is to be recovered`,
       )
     }
-    // A copy or a removed node does not list the members that were added later. So the manual says to start it
-    // with the current `cluster.yml` first (`docs/recovery.md`, "trivet recover refuses").
-    const isCopy = dataFaults.has(machine, 'older copy')
-    if ((isCopy || !intendedMembers.includes(machine)) && !this.#listsIntendedMembers(machine)) {
-      if (isCopy) this.#declareRestored(machine)
-      this.#commands.start(machine)
-      return 'look again'
-    }
+    if (this.startIfOutdated(machine)) return 'look again'
     const decision = await runRecover(this.#cluster, machine, {
       salvage,
       beforeChange: () => {
@@ -214,6 +221,7 @@ export class Steps {
     if (problem === 'unknown-members' && !asked.isRunning) return this.#discardRemoved(members, asked)
     if (problem === 'second-cluster' && asked.isRunning && this.#cluster.observer.isInOtherCluster(asked))
       return this.#stopLeftover(members)
+    if (problem === 'quorum-lost') return this.#discardOutsider(members)
     const namesFormerMember = members.some(
       (id) => !this.#cluster.intendedMembers.some((one) => one.id === id),
     )
@@ -235,6 +243,18 @@ export class Steps {
     if (removed.length === 0) return 'nothing to do'
     for (const machine of removed) await this.#cluster.lose(machine)
     this.#commands.start(asked)
+    return 'look again'
+  }
+
+  /** Discards a removed node that was emptied and runs a cluster of its own, so that it counts as lost. */
+  async #discardOutsider(ids: readonly string[]): Promise<Outcome> {
+    const known = inService(this.#cluster)
+    const outsider = this.#cluster.machines.find(
+      (machine) =>
+        ids.includes(machine.id) && !known.includes(machine) && machine.node?.internals !== undefined,
+    )
+    if (outsider === undefined) return 'nothing to do'
+    await this.#cluster.lose(outsider)
     return 'look again'
   }
 
