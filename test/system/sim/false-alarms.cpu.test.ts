@@ -4,6 +4,7 @@
 import { assert, expect, it } from 'vitest'
 import type { Finding, Step } from '../../../src/protocol/diagnosis.ts'
 import { History } from '../../../src/testing/linearizability/history.ts'
+import type { Machine } from '../../../src/testing/simulator/machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { World } from '../../../src/testing/simulator/world.ts'
 import { changeThrough } from '../../support/node-calls.ts'
@@ -120,6 +121,33 @@ it('the replacement of a voter may vote, although no leader listed the members w
     while (!observer.committedConfiguration.voters.includes(lost.peer)) await world.sleep(100)
   }))
 
+/** Adds two voters, and starts to write. */
+async function addLaterMembers(setting: Setting): Promise<void> {
+  const { cluster, dataLoss } = setting
+  await join(setting, { readOnly: false })
+  await join(setting, { readOnly: false })
+  await cluster.heal()
+  dataLoss.begin()
+  await cluster.world.sleep(1000)
+}
+
+/**
+ * Loses the other initial members, and starts this one with its first `cluster.yml`. It advises a recovery from its
+ * own data, which must not pass over the later members.
+ */
+async function startOutdated({ cluster, dataLoss, settle }: Setting, outdated: Machine): Promise<void> {
+  for (const machine of cluster.machines.slice(0, 3)) if (machine !== outdated) await cluster.lose(machine)
+  // `commands.start` would bring the node's `cluster.yml` up to date.
+  cluster.switchedOff.delete(outdated)
+  outdated.start()
+  await cluster.world.sleep(5000)
+  expect(outdated.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
+    expect.objectContaining({ action: 'recover', members: [outdated.id] }),
+  )
+  await settle()
+  await dataLoss.check()
+}
+
 it.each([
   { copy: 'declared', label: 'today' },
   { copy: 'undeclared', label: undefined },
@@ -127,58 +155,30 @@ it.each([
   'the operator gives the current cluster.yml to a node on a copy before a recovery from it: $copy',
   ({ label }) =>
     play(3, async (setting) => {
-      const { cluster, commands, dataLoss, settle } = setting
-      const [n1, restored, n3] = cluster.machines
-      assert(n1 !== undefined && restored !== undefined && n3 !== undefined)
+      const { cluster, commands } = setting
+      const [, restored] = cluster.machines
+      assert(restored !== undefined)
       const copy = await restored.copy()
-      await join(setting, { readOnly: false })
-      await join(setting, { readOnly: false })
-      await cluster.heal()
-      dataLoss.begin()
-      await cluster.world.sleep(1000)
+      await addLaterMembers(setting)
       await commands.stop(restored)
-      await cluster.lose(n1)
-      await cluster.lose(n3)
       cluster.noteDataFault(restored, 'older copy')
       restored.restoredLabel = label
       await restored.putBack(copy)
-      // `commands.start` would bring the node's `cluster.yml` up to date.
-      cluster.switchedOff.delete(restored)
-      restored.start()
-      await cluster.world.sleep(5000)
-      expect(restored.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
-        expect.objectContaining({ action: 'recover', members: [restored.id] }),
-      )
-      await settle()
-      await dataLoss.check()
+      await startOutdated(setting, restored)
     }),
 )
 
 it('the operator gives the current cluster.yml to a node that has missed its removal before a recovery from it', () =>
   play(3, async (setting) => {
-    const { cluster, commands, dataLoss, settle } = setting
-    const [n1, removed, n3] = cluster.machines
-    assert(n1 !== undefined && removed !== undefined && n3 !== undefined)
+    const { cluster, commands } = setting
+    const [, removed] = cluster.machines
+    assert(removed !== undefined)
     await commands.stop(removed)
     await cluster.world.sleep(2000)
     expect(await commands.remove(removed)).toBe(true)
-    await join(setting, { readOnly: false })
-    await join(setting, { readOnly: false })
-    await cluster.heal()
-    dataLoss.begin()
-    await cluster.world.sleep(1000)
-    await cluster.lose(n1)
-    await cluster.lose(n3)
-    // `commands.start` would bring the node's `cluster.yml` up to date.
-    cluster.switchedOff.delete(removed)
-    removed.start()
-    await cluster.world.sleep(5000)
-    expect(removed.node?.diagnosis()[0]?.ifLost?.steps).toContainEqual(
-      expect.objectContaining({ action: 'recover', members: [removed.id] }),
-    )
-    await settle()
+    await addLaterMembers(setting)
+    await startOutdated(setting, removed)
     expect(isRecovered(removed)).toBe(false)
-    await dataLoss.check()
   }))
 
 it('emptied members may bootstrap again beside a removed member that has kept its data', () =>
@@ -222,6 +222,7 @@ it('the operator discards a removed node with a cluster of its own, if a recover
     const [removed, ...members] = machines
     assert(removed !== undefined)
     expect(await commands.remove(removed)).toBe(true)
+    // The schedule founds a second cluster on purpose. The operator's checks go on.
     cluster.observer.stopChecks()
     await commands.empty(removed)
     removed.settings = { ...removed.settings, nodes: removed.settings.nodes.slice(0, 1) }
