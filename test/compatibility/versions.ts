@@ -16,10 +16,11 @@ const commits: Readonly<Record<string, string>> = {
   '0.7.4': 'ffc111e71108f5fb0b7cba71fbf2aa40db4190e4',
   '0.7.5': '9ade8a8dba2a1f43724d5ad9ceda3a821cd7d12e',
   '0.7.6': '9d7c447f803c9d86d128dcbe2c5851a23f109d26',
+  '0.7.7': '22332afdecdfca467c005f295afedf0b0d50dacb',
 }
 
 /** The release whose surface and formats the tests pin. */
-export const lastRelease = '0.7.6'
+export const lastRelease = '0.7.7'
 
 /** Throws if the version was not released. */
 export function commitOf(version: string): string {

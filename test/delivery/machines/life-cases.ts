@@ -184,6 +184,7 @@ export const lifeCases = {
   'from-0.7.4': () => upgradeDeployed('0.7.4'),
   'from-0.7.5': () => upgradeDeployed('0.7.5'),
   'from-0.7.6': () => upgradeDeployed('0.7.6'),
+  'from-0.7.7': () => upgradeDeployed('0.7.7'),
   'by-hand': byHand,
   arm64,
 }
