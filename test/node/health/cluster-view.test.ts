@@ -139,7 +139,7 @@ describe("a node's view of the other members", () => {
     view.onStatus('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
     view.onStatus('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
     clock.now = 1000
-    expect(view.clusterTime).toBe(1_001_000)
+    expect(view.timeForPeers('leader')).toBe(1_001_000)
     expect(view.clockOffsets(members).time).toBe(1_001_000 - 9_001_000)
   })
 
@@ -159,7 +159,7 @@ describe("a node's view of the other members", () => {
       expect(view.nextEntryTime(members, 1_000_000)).toBe(1_000_000)
       clock.now = 20
       view.onRoleChange({ role: 'follower', term: 5 })
-      expect(view.clusterTime).toBe(time + 20)
+      expect(view.timeForPeers('leader')).toBe(time + 20)
     },
   )
 
@@ -170,7 +170,7 @@ describe("a node's view of the other members", () => {
     view.onStatus('c', status({ role: 'leader', term: 5, time: 1_005_000 }), leading)
     clock.suspendedMs = 3_600_000
     view.onRoleChange({ role: 'follower', term: 5 })
-    expect(view.clusterTime).toBe(4_605_000)
+    expect(view.timeForPeers('leader')).toBe(4_605_000)
   })
 
   it('a deposed leader discards the cluster time that its successor reported if a still later term has begun (rule 23)', () => {
@@ -182,7 +182,7 @@ describe("a node's view of the other members", () => {
       role: 'leader',
     })
     view.onRoleChange({ role: 'follower', term: 6 })
-    expect(view.clusterTime).toBe(1_000_000)
+    expect(view.timeForPeers('leader')).toBe(1_000_000)
   })
 })
 
@@ -265,5 +265,5 @@ it('ignores the cluster time that a leader of an earlier term reports (rule 23)'
   const { view } = setUp()
   view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
   view.onStatus('c', status({ role: 'leader', term: 2, time: 1_005_000 }), own(10))
-  expect(view.clusterTime).toBe(1_000_000)
+  expect(view.timeForPeers('leader')).toBe(1_000_000)
 })

@@ -1,0 +1,87 @@
+// A new leader continues the time of the leader before it, although its own count may be from a late message,
+// or from a member that has missed the last leader (rule 23).
+
+import { setTimeout as delay } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+import { makeLeader, readWithRetries, startNodes, startScheduleCluster } from './steps.ts'
+
+const ttl = 20_000
+
+/** Starts a cluster that n2 leads, and whose time no longer jumps with the clocks. */
+async function startSettledCluster(): Promise<SimulatedCluster> {
+  const cluster = await startScheduleCluster()
+  await delay(65_000)
+  await makeLeader(cluster, 'n2')
+  await delay(2000)
+  return cluster
+}
+
+function setClocks(cluster: SimulatedCluster, offsetMs: number): void {
+  for (const id of cluster.ids) cluster.machine(id).clockOffsetMs = offsetMs
+}
+
+/** Writes a key with a TTL, runs `meanwhile`, and returns for how many milliseconds n1 has the key. */
+async function lifetimeOf(cluster: SimulatedCluster, meanwhile: () => Promise<void>): Promise<number> {
+  const sentAt = performance.now()
+  await cluster.change('n1', { type: 'set', key: 'lock', value: 'held', ttl })
+  await meanwhile()
+  while ((await readWithRetries(cluster, 'n1', 'lock'))?.value !== undefined) await delay(100)
+  return performance.now() - sentAt
+}
+
+it.each(['n1', 'n2'])(
+  'a status that has waited for a frozen node does not cut a TTL short at the next restart: %s leads (rule 23)',
+  (leader) =>
+    inVirtualTime(async () => {
+      await using cluster = await startSettledCluster()
+      cluster.machine('n1').process.freeze()
+      await delay(1100)
+      await cluster.crash('n2', 'n3')
+      await delay(10_000)
+      cluster.machine('n1').process.thaw()
+      await delay(100)
+      await cluster.start('n2')
+      await makeLeader(cluster, leader)
+      const lifetime = await lifetimeOf(cluster, async () => {
+        await cluster.crash('n1', 'n2')
+        await startNodes(cluster, 'n1', 'n2')
+      })
+      expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+      expect(lifetime).toBeLessThanOrEqual(1.1 * ttl)
+    })(),
+)
+
+it(
+  "a restarted leader does not jump to the count of a member that has missed the last leader's corrections (rule 23)",
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.partition(['n3'], ['n1', 'n2'])
+    setClocks(cluster, -600_000)
+    await delay(100_000)
+    const lifetime = await lifetimeOf(cluster, async () => {
+      await cluster.crash('n1', 'n2')
+      cluster.network.heal()
+      await cluster.start('n1')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
+
+it(
+  'a restarted leader does not jump to clocks that are set ahead, if another member has kept counting (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    const lifetime = await lifetimeOf(cluster, async () => {
+      cluster.partition(['n3'], ['n1', 'n2'])
+      await cluster.set('n1', 'only at n1 and n2', 'v')
+      setClocks(cluster, 600_000)
+      await cluster.crash('n1', 'n2')
+      cluster.network.heal()
+      await cluster.start('n1')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+    expect(lifetime).toBeLessThanOrEqual(1.1 * ttl)
+  }),
+)
