@@ -98,6 +98,8 @@ const Step = Type.Object(
     restored: Type.Optional(Type.Boolean()),
     /** For `recover`: pass `--salvage`. */
     salvage: Type.Optional(Type.Boolean()),
+    /** For `recover`: pass `--settle-dispute`. */
+    settleDispute: Type.Optional(Type.Boolean()),
     text: Type.String(),
     /** The command to run, as a line for a POSIX shell. */
     command: Type.Optional(Type.String()),
@@ -165,6 +167,8 @@ export const MemberReport = Type.Object(
      * later writes.
      */
     witness: Type.Optional(Type.String()),
+    /** Set if the member's state differs from another without a majority: the ids of all those members. */
+    dispute: Type.Optional(Type.Array(Type.String())),
     leader: Type.Optional(Type.String()),
     /** The path of the member's data directory. */
     data: Type.Optional(Type.String()),

@@ -2,9 +2,12 @@
 // accurately.
 
 import { describe, expect, it, test } from 'vitest'
+import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
+import { disputeAlarm } from '../../src/protocol/dispute.ts'
 import { type ErrorCode, errorCodes, TrivetError } from '../../src/protocol/errors.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../support/bootstrap.ts'
+import { temporaryDirectory } from '../support/cli-process.ts'
 import { fastPolling, startApiFixture } from './api-fixture.ts'
 
 const path = '/v1/stores/default/keys/x'
@@ -189,6 +192,28 @@ describe('a membership change', () => {
     const refused = await as('DELETE', '/v1/cluster/members/n2')
     expect(refused).toMatchObject({ status: 409, headers: { 'trivet-error': 'quorum-at-risk' } })
     expect(await as('DELETE', '/v1/cluster/members/n2?force=true')).toMatchObject({ status: 200 })
+  })
+
+  it('removes or replaces a member in a dispute only with settleDispute, and a backup names the dispute', async () => {
+    const { as, node } = await startApiFixture()
+    expect((await as('GET', '/v1/backup')).headers['trivet-dispute']).toBeUndefined()
+    const status = node.cluster()
+    const members = status.members.map((member) => ({
+      ...member,
+      alarms: member.self ? [disputeAlarm(7, ['n2'])] : [],
+    }))
+    node.cluster = () => ({ ...status, members })
+    const refusal = { status: 409, headers: { 'trivet-error': 'states-differ' } }
+    const { peer } = await loadPeerKey(await temporaryDirectory())
+    const body = { id: 'n2', http: 'http://n9:1', p2p: '/dns4/n9/tcp/1', peer, replaces: 'n2' }
+    expect(await as('POST', '/v1/cluster/members?force=true', { body })).toMatchObject(refusal)
+    for (const id of ['n1', 'n2'])
+      expect(await as('DELETE', `/v1/cluster/members/${id}?force=true`)).toMatchObject(refusal)
+    expect(await as('GET', '/v1/backup')).toMatchObject({
+      status: 200,
+      headers: { 'trivet-dispute': 'n1, n2' },
+    })
+    expect(await as('DELETE', '/v1/cluster/members/n2?settleDispute=true')).toMatchObject({ status: 200 })
   })
 
   it('refuses to remove the last voter, even with force', async () => {

@@ -4,7 +4,7 @@
 import type { IncomingMessage } from 'node:http'
 import { BackupRestored } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { defaultContentType } from '../../protocol/rest.ts'
+import { defaultContentType, headers } from '../../protocol/rest.ts'
 import { sendContinueIfExpected, stopBodyTimer } from '../http/body.ts'
 import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
@@ -24,7 +24,9 @@ export const backupRoutes = [
     query: closedObject({ consistency: ReadQuery.properties.consistency }),
     openApi: { response: { 200: { description: backupDescription, ...binaryContent(backupDescription) } } },
     handler: async ({ service, permit, openReservation, reply, responseContext }) => {
+      const disputingIds = await service.admin.membersInDispute()
       const frames = await service.admin.backup(permit, openReservation())
+      if (disputingIds.length > 0) reply.header(headers.dispute, disputingIds.join(', '))
       const next = async () => {
         const frame = await frames.next()
         if (frame.done !== true) return frame.value

@@ -9,7 +9,7 @@ import {
 } from '../../protocol/cluster.ts'
 import type { GateRule } from '../gate.ts'
 import { route } from '../route.ts'
-import { ForceQuery, MemberParams, NewMember, TransferLeadershipRequest } from '../schemas/keys.ts'
+import { ConfirmationQuery, MemberParams, NewMember, TransferLeadershipRequest } from '../schemas/keys.ts'
 
 const clusterChangeRule: GateRule = { requiredAccess: 'admin', authorizationMode: 'write' }
 
@@ -47,7 +47,7 @@ export const clusterRoutes = [
     rule: clusterChangeRule,
     operationId: 'addMember',
     summary: 'Add a member or replace one; it votes once it has caught up, unless it is a read replica',
-    query: ForceQuery,
+    query: ConfirmationQuery,
     body: NewMember,
     successStatus: 202,
     resultSchema: MemberAdded,
@@ -79,7 +79,7 @@ export const clusterRoutes = [
     operationId: 'removeMember',
     summary: 'Remove a member, which may be the leader',
     params: MemberParams,
-    query: ForceQuery,
+    query: ConfirmationQuery,
     resultSchema: MemberRemoved,
     handler: async ({ service, permit, params: { id }, query }) => {
       await service.admin.removeMember(permit, id, query)

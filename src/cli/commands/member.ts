@@ -19,6 +19,7 @@ type AddressOptions = WaitingOptions & {
   readonly peer: string
   readonly readOnly?: true
 }
+type Confirmations = { readonly force?: true; readonly settleDispute?: true }
 
 const catchUpPollIntervalMs = 500
 
@@ -68,9 +69,8 @@ export function addMemberCommands(program: Command): void {
       }),
     )
 
-  withAddressFlags(withConnectionFlags(memberCommand.command('replace')))
+  withConfirmationFlags(withAddressFlags(withConnectionFlags(memberCommand.command('replace'))))
     .argument('<id>', 'member that lost its data or its machine')
-    .option('--force', 'even if the remaining voters may not form a quorum')
     .summary('replace a member with a new node')
     .description(
       'Removes a member and adds a node of the same name with a new key, in one change; then waits until the new node has caught up. A read replica is replaced by a read replica.',
@@ -81,12 +81,12 @@ export function addMemberCommands(program: Command): void {
         'member replace n2 --http http://10.0.0.9:7001 --p2p /ip4/10.0.0.9/tcp/7101 --peer 12D3KooW...',
       ),
     )
-    .action((id: string, options: AddressOptions & { readonly force?: true }) =>
+    .action((id: string, options: AddressOptions & Confirmations) =>
       withClientOf(options, async (client) => {
-        const { http, p2p, peer, force, readOnly } = options
+        const { http, p2p, peer, force, settleDispute, readOnly } = options
         await client.addMember(
           { id, http, p2p, peer, replaces: id, ...(readOnly && { readOnly }) },
-          { force },
+          { force, settleDispute },
         )
         await waitUntilCaughtUp(client, { id, peer }, options)
       }),
@@ -94,15 +94,14 @@ export function addMemberCommands(program: Command): void {
 
   addPromoteCommand(memberCommand)
 
-  withConnectionFlags(memberCommand.command('remove'))
+  withConfirmationFlags(withConnectionFlags(memberCommand.command('remove')))
     .argument('<id>', 'member to remove')
-    .option('--force', 'even if the remaining voters may not form a quorum')
     .summary('remove a member')
     .description('Removes a member, which may be the leader. Stop its process afterwards.')
     .addHelpText('after', helpExample('member remove n2'))
-    .action((id: string, options: MemberOptions & { readonly force?: true }) =>
+    .action((id: string, options: MemberOptions & Confirmations) =>
       withClientOf(options, async (client) => {
-        await client.removeMember(id, { force: options.force })
+        await client.removeMember(id, { force: options.force, settleDispute: options.settleDispute })
         print(options, { id }, `${id} is removed`)
       }),
     )
@@ -121,6 +120,12 @@ function addPromoteCommand(memberCommand: Command): void {
         await waitUntilCaughtUp(client, { id }, { ...options, mustVote: true })
       }),
     )
+}
+
+function withConfirmationFlags(command: Command): Command {
+  return command
+    .option('--force', 'even if the remaining voters may not form a quorum')
+    .option('--settle-dispute', "even if its state differs from another member's, and may be the right one")
 }
 
 function withAddressFlags(command: Command): Command {

@@ -17,6 +17,7 @@ import {
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import type { InitOptions } from '../server/init.ts'
 import type { LogOutput } from '../server/log.ts'
+import type { RecoverOptions } from '../server/recover.ts'
 
 /**
  * The log levels of the configuration file. They are repeated in this file, because the configuration module
@@ -306,19 +307,15 @@ function addRecoverCommand(program: Command, setExitStatus: (status: number) => 
       'if the state is corrupt, keep every key that can be read, and list the others',
       false,
     )
+    .option('--settle-dispute', "keep this node's state, although the members' states differ", false)
     .addHelpText('after', helpExample('recover --data /var/lib/trivet --force'))
-    .action(
-      async (
-        flags: { readonly data?: string; readonly force: boolean; readonly salvage: boolean },
-        command: Command,
-      ) => {
-        const data = flags.data ?? environmentVariable('TRIVET_DATA')
-        if (data === undefined)
-          command.error('error: the data directory must be given with --data or TRIVET_DATA', { exitCode: 2 })
-        const { recoverNode } = await import('../server/recover.ts')
-        setExitStatus(await recoverNode({ ...flags, data }))
-      },
-    )
+    .action(async (flags: Omit<RecoverOptions, 'data'> & { readonly data?: string }, command: Command) => {
+      const data = flags.data ?? environmentVariable('TRIVET_DATA')
+      if (data === undefined)
+        command.error('error: the data directory must be given with --data or TRIVET_DATA', { exitCode: 2 })
+      const { recoverNode } = await import('../server/recover.ts')
+      setExitStatus(await recoverNode({ ...flags, data }))
+    })
 }
 
 /** Validates a `--cors` origin, and adds it to the list of the earlier `--cors` flags. */

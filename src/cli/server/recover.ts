@@ -7,6 +7,7 @@ import { rename } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { decideRecovery, type ReadinessResponse } from '../../node/diagnosis/recovery-decision.ts'
+import { recoverFlags } from '../../node/diagnosis/steps.ts'
 import { peerKeyPath, renewPeerKey } from '../../node/libp2p/peer-key.ts'
 import {
   executePlan,
@@ -33,7 +34,12 @@ import { withLevelCopies } from './level-copies.ts'
 import { nodePidPath, withPidInLockError } from './pid-file.ts'
 import { describeSalvage } from './recover-losses.ts'
 
-export type RecoverOptions = { readonly data: string; readonly force: boolean; readonly salvage: boolean }
+export type RecoverOptions = {
+  readonly data: string
+  readonly force: boolean
+  readonly salvage: boolean
+  readonly settleDispute: boolean
+}
 
 /** How long to wait for a node's response, in milliseconds. */
 const probeTimeoutMs = 5000
@@ -42,7 +48,7 @@ const probeTimeoutMs = 5000
  * Reports the node's data, and with `force` recovers from it. Returns the exit status, which is 1 if nothing
  * was changed. Rejects with a message for the user.
  */
-export async function recoverNode({ data, force, salvage }: RecoverOptions): Promise<number> {
+export async function recoverNode({ data, force, salvage, settleDispute }: RecoverOptions): Promise<number> {
   becomeUserOfData(data, [peerKeyPath(data), join(data, 'log')])
   if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
   const key = await checkKey(data)
@@ -68,6 +74,7 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
     stoppedNode: inspection,
     data: resolve(data),
     hasLostKey: key.loss !== undefined,
+    settleDispute,
     host,
     responses: readinessByNode,
   })
@@ -78,7 +85,7 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   }
   printLines(process.stdout, describeConsequences(inspection, force))
   if (!force) {
-    const command = `trivet recover --data ${shellWord(data)}${salvage ? ' --salvage' : ''} --force`
+    const command = `trivet recover --data ${shellWord(data)} ${recoverFlags({ salvage, settleDispute })}`
     printLines(process.stdout, [
       '',
       'If you have stopped the nodes by the steps of trivet status, go on with that list, and ignore the advice below.',

@@ -16,7 +16,7 @@ import { nodePidPath, withPidInLockError } from '../server/pid-file.ts'
 
 const progressIntervalMs = 500
 
-/** Passes the backup's bytes to `save`, and says what they may lack. Adds the last entry to the result. */
+/** Passes the backup's bytes to `save`, and says what they may lack. Adds the last entry and any dispute to the result. */
 export async function backupOfFiles<Totals>(
   data: string,
   progress: ProgressBar,
@@ -29,14 +29,15 @@ export async function backupOfFiles<Totals>(
   )
   const saveState = async (state: StoppedState) => {
     clearInterval(timer)
-    const { machine } = state
+    const { machine, disputingIds } = state
     const totals = await save(machine.copies.backup())
     for (const line of describeGaps(state)) progress.note(line)
     if (!(await canLock(join(data, 'lock'))))
       progress.note(
         `The lock of ${data} is missing or read-only. If a node runs there, stop it and repeat this.`,
       )
-    return { ...totals, term: machine.lastAppliedTerm, entry: machine.lastApplied }
+    const dispute = disputingIds.length > 0 ? disputingIds : undefined
+    return { ...totals, term: machine.lastAppliedTerm, entry: machine.lastApplied, dispute }
   }
   const checkFiles = (directory: string) => checkLevelFiles(realDisk, directory)
   try {

@@ -8,6 +8,8 @@ import { idsOf, type MemberFacts } from './facts.ts'
 import { noQuorumFinding, quorumOf } from './no-leader.ts'
 import {
   canVote,
+  describeDispute,
+  disputingIdsOf,
   isMemberReachable,
   memberWithLatestData,
   planRecoveryFrom,
@@ -15,7 +17,7 @@ import {
   rejoinStepsAfterRecovery,
 } from './recovery-steps.ts'
 import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
-import { checkStep, emptyAndRestartSteps, mountStep, startSteps, stopSteps } from './steps.ts'
+import { checkStep, emptyAndRestartSteps, mountStep, recoverStep, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
 export type ReadinessResponse = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
@@ -28,6 +30,8 @@ export type RecoveryFacts = {
     readonly configuration: Configuration
     readonly report: MemberReport
   }
+  /** True if the operator has confirmed that the recovery may settle a dispute. */
+  readonly settleDispute?: boolean
   /** The data directory of the stopped node. */
   readonly data: string
   /** True if the stopped node lacks the peer key of its data, so that it cannot simply be started. */
@@ -67,7 +71,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   })
   const own = members.filter(isMemberReachable).find(({ peer }) => peer === stoppedNode.self)
   if (own === undefined) throw new Error('Only a member can be recovered.')
-  const refusal = recoveryRefusalOf(facts, own, members)
+  const refusal = recoveryRefusalOf(facts, own, members) ?? disputeRefusalOf(facts, own, members)
   if (refusal !== undefined) return { type: 'refused', finding: refusal }
   const otherMembers = members.filter((member) => member !== own)
   const lostMembersStep = checkStep(
@@ -179,7 +183,7 @@ function recoveryRefusalOf(
     const steps = [
       checkStep(
         idsWithLaterWrites,
-        `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps.`,
+        `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps. If they stop a node that was removed, start ${own.id} again afterwards, and run trivet status there.`,
       ),
     ]
     return { ...commonFields, problem: 'unknown-members', summary, steps }
@@ -201,8 +205,33 @@ function recoveryRefusalOf(
   ])
   if (latestMember === undefined || latestMember === own || hasSameData(latestMember, own)) return undefined
   const finding = recoveryAdvice(facts, own, members)
-  const reason = `${latestMember.id} has later data than ${own.id}. To give that data up, stop ${latestMember.id} and run this command again.`
+  const isOnlyIntact = latestMember.report.hasState && !own.report.hasState
+  const advantage = isOnlyIntact ? `an intact state, unlike ${own.id}` : `later data than ${own.id}`
+  const reason = `${latestMember.id} has ${advantage}. To give that data up, stop ${latestMember.id} and run this command again.`
   return { ...finding, summary: `${reason} ${finding.summary}` }
+}
+
+/** A recovery leaves one state, so it would end a dispute without anybody having decided it (rule 9). */
+function disputeRefusalOf(
+  { host, settleDispute }: RecoveryFacts,
+  own: ReachableMember,
+  members: readonly MemberFacts[],
+): SafeFinding | undefined {
+  const ids = disputingIdsOf(members)
+  if (ids.length === 0 || settleDispute) return undefined
+  const advice = `Find out which state is right: start ${joinNames(ids)}, and compare stale reads of recent writes. Or keep each state with trivet backup --data.`
+  return {
+    problem: 'states-differ',
+    members: ids,
+    summary: describeDispute(own, ids),
+    steps: [checkStep(ids, advice)],
+    ifLost: {
+      members: ids,
+      condition: `you accept the state of ${own.id}`,
+      dataAtRisk: `Values that only another member has right are lost, and so are writes that ${own.id} lacks.`,
+      steps: [recoverStep(host, own, { salvage: !own.report.hasState, settleDispute: true })],
+    },
+  }
 }
 
 function hasSameData({ report: one }: ReachableMember, { report: other }: ReachableMember): boolean {

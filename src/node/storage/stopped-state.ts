@@ -6,6 +6,7 @@ import { StateCorruptError } from '../../store/rows/record.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { readClosedLog } from '../../store/wal/wal-read.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
+import { readDisputingMembers } from './dispute-file.ts'
 import { bootstrapRecordOf, findLog, type InspectionOptions, readState, withStoppedNode } from './recovery.ts'
 import { hasPlan } from './recovery-plan.ts'
 
@@ -16,6 +17,8 @@ export type StoppedState = {
   readonly replayedEntries: number
   /** Why the log could not be used. Undefined if it is intact. */
   readonly whyLogIsLost: string | undefined
+  /** The ids of the members in the dispute about this state; empty if there is none. */
+  readonly disputingIds: readonly string[]
 }
 
 /**
@@ -64,7 +67,9 @@ export function withStoppedState<T>(
           await machine.apply(entries, () => false)
       }
       const whyLogIsLost = log.type === 'lost' ? log.why : undefined
-      return await use({ machine, replayedEntries: machine.lastApplied - applied.index, whyLogIsLost })
+      const disputingIds = state.type === 'readable' ? await readDisputingMembers(options, state) : []
+      const replayedEntries = machine.lastApplied - applied.index
+      return await use({ machine, replayedEntries, whyLogIsLost, disputingIds })
     } finally {
       await machine.close()
     }
