@@ -10,6 +10,7 @@ import { World } from '../../../src/testing/simulator/world.ts'
 import { changeThrough } from '../../support/node-calls.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
 import { LogTimeCheck } from './checks/log-time.ts'
+import { flushStates } from './checks/rows.ts'
 import { Cluster, token } from './cluster.ts'
 import { incidents, join, type Setting } from './faults/incidents.ts'
 import { focusOf } from './mutant-run.ts'
@@ -361,6 +362,21 @@ it('the operator repeats a recovery that was refused because of a removed node',
     expect(commitIndexOf(removed)).toBeGreaterThan(commitIndexOf(survivor))
     await settle()
     expect(isRecovered(survivor)).toBe(true)
+  }))
+
+it('a write that hung during the healing may still meet its injected disk error', () =>
+  play(3, async ({ cluster, dataLoss, settle }) => {
+    const machine = cluster.machines.find((one) => one !== cluster.leader)
+    const [state, stateMachine] = [machine?.liveState?.state, machine?.node?.internals?.machine]
+    assert(machine !== undefined && state !== undefined && stateMachine !== undefined)
+    machine.expectsDiskErrors = true
+    cluster.world.after(3000, state.hang())
+    state.failWrite(1, 'ENOSPC')
+    dataLoss.begin()
+    await dataLoss.awaitWrites()
+    await dataLoss.pause()
+    expect(await flushStates([stateMachine])).toBe(false)
+    await settle()
   }))
 
 it('the log time of a deposed leader shortens no TTL, because its entry is never committed', () => {

@@ -51,6 +51,12 @@ export class DataLossCheck {
     this.#writing ??= this.#keepWriting()
   }
 
+  /** Resolves when a few writes are acknowledged, or at once if none are being sent. */
+  async awaitWrites(): Promise<void> {
+    while (this.#writing !== undefined && this.#keys.length < 3)
+      await this.#cluster.world.sleep(betweenWritesMs)
+  }
+
   async pause(): Promise<void> {
     this.#isStopped = true
     await this.#writing
@@ -78,6 +84,24 @@ export class DataLossCheck {
    */
   exemptBesideDuplicate(machine: Machine): void {
     this.#duplicate = { machine, keysBefore: this.#keys.length }
+  }
+
+  /**
+   * Checks the promise that a recovery from the stopped `machine` keeps every acknowledged write. Writes that were
+   * given up earlier do not count.
+   */
+  async checkPromise(machine: Machine): Promise<void> {
+    const { id, peer } = machine
+    const keys = this.#keys.filter((key) => !this.#exempted.has(key) && !this.#keysBesideDuplicate.has(key))
+    const directory = await machine.copy()
+    const kept = await keysAfterRecovery(this.#cluster.build(id, { peer }), { directory, store, keys })
+    const lost = keys.filter((key) => !kept.has(key))
+    this.#cluster.count('promises of every acknowledged write')
+    if (lost.length > 0)
+      this.#cluster.observer.reportViolation(
+        'a recovery that promises every acknowledged write keeps them all',
+        `${id} lacks ${lost.join(', ')}`,
+      )
   }
 
   /** Records the available directories. Call it before a recovery from the stopped `machine`. */

@@ -107,7 +107,7 @@ export class NodeReports {
     const isExempt =
       machine.expectsDiskErrors || dataFaults.has(machine) || isLateFinding || observer.hasStoppedChecks
     // Raft's invariants assume that any two quorums share a process.
-    const isCausedByClone = cluster.hasClonedVoter && error.name === 'InvariantError'
+    const isCausedByClone = cluster.uncoveredFault === 'a cloned voter' && error.name === 'InvariantError'
     if ((isDefect(error) && !isCausedByClone) || !isExempt) {
       observer.reportViolation(
         'a node ends only for a reason',

@@ -1,7 +1,9 @@
 // Compares the rows of several nodes' LevelDB databases, except for the rows that are local to each node.
 
+import { StateDiskError } from '../../../../src/store/engine/failure.ts'
 import type { StateLevel } from '../../../../src/store/engine/level.ts'
 import { replicatedRange } from '../../../../src/store/rows/row-keys.ts'
+import type { StateMachine } from '../../../../src/store/state-machine.ts'
 
 type Named = { readonly id: string; readonly level: StateLevel }
 
@@ -28,4 +30,18 @@ async function replicatedRows(level: StateLevel): Promise<Map<string, string>> {
 
 function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
+}
+
+/**
+ * Writes the states' rows to LevelDB. Returns false after a disk error, which a write that hung during the healing
+ * can still meet. That node then reopens its state.
+ */
+export async function flushStates(machines: readonly StateMachine[]): Promise<boolean> {
+  try {
+    for (const machine of machines) await machine.flush()
+    return true
+  } catch (error) {
+    if (error instanceof StateDiskError) return false
+    throw error
+  }
 }

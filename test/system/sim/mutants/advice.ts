@@ -18,6 +18,8 @@ function inIncident(incident: string, shape: Shape): Focus {
 const soleVoterGoesBack = inIncident('all voters put back without the flag', { voters: 1, replicas: 1 })
 const machinesAreLost = inIncident('machines lost for good', { voters: 3, replicas: 2 })
 
+const forAllVoters = (action: string) => `{ action: '${action}', members: ['n1', 'n2', 'n3'], text: '' }`
+
 export const advice: readonly Mutant[] = [
   {
     name: 'tells a sole voter that has lost its vote to start again',
@@ -68,10 +70,33 @@ export const advice: readonly Mutant[] = [
   mutantOf(
     'advises a recovery without a warning',
     'node/diagnosis/recovery-steps.ts',
-    'dataAtRisk: describeDataLoss(source, members, needsSalvage),',
+    'dataAtRisk: describeDataLoss(source, members, needsSalvage) + disputeRisk,',
     '',
     machinesAreLost,
   ),
+  mutantOf(
+    'advises a recovery with a text that names no loss',
+    'node/diagnosis/recovery-steps.ts',
+    'dataAtRisk: describeDataLoss(source, members, needsSalvage) + disputeRisk,',
+    "dataAtRisk: 'Take a backup afterwards.',",
+    machinesAreLost,
+  ),
+  mutantOf(
+    'promises every acknowledged write after any recovery',
+    'node/diagnosis/recovery-steps.ts',
+    'if (intactVoters.length > voterCount - majority(voterCount)) {',
+    'if (true) {',
+    machinesAreLost,
+  ),
+  {
+    name: 'empties all voters because one has a clone',
+    edits: ['diagnose', 'fatal'].map((name) => ({
+      file: `node/diagnosis/${name}.ts`,
+      find: 'steps: [stopTwinStep(id)],',
+      replace: `steps: [${forAllVoters('stop')}, stopTwinStep(id), ${forAllVoters('empty')}, ${forAllVoters('start')}],`,
+    })),
+    focus: inIncident('a twin on a copy', { voters: 3, replicas: 0 }),
+  },
   mutantOf(
     'harms by a recovery where mounting a volume would do',
     'node/diagnosis/no-leader.ts',

@@ -13,6 +13,7 @@ import type { Cluster } from '../cluster.ts'
 
 type RecoverOptions = {
   readonly salvage: boolean
+  readonly settleDispute?: boolean
   /**
    * If set, the command runs as with `--force`, and calls this function before it changes anything. Otherwise
    * the command is a dry run.
@@ -24,7 +25,7 @@ type RecoverOptions = {
 export async function runRecover(
   cluster: Cluster,
   machine: Machine,
-  { salvage, beforeChange }: RecoverOptions,
+  { salvage, settleDispute = false, beforeChange }: RecoverOptions,
 ): Promise<RecoveryDecision | undefined> {
   const says = (words: string): void =>
     cluster.world.transcript.write(`trivet recover at ${machine.id} says: ${words}`)
@@ -38,6 +39,7 @@ export async function runRecover(
       data: place.directory,
       host: { type: 'shell' },
       responses: answers,
+      settleDispute,
     })
     says(`${decision.type}: ${decision.finding.summary}`)
     if (decision.type === 'refused' || beforeChange === undefined) return decision

@@ -1,6 +1,7 @@
 // Executes one step of a finding's advice on the simulated machines.
 
 import type { Finding, Step } from '../../../../src/protocol/diagnosis.ts'
+import { tooFarBehind } from '../../../../src/protocol/dispute.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { DataLossCheck } from '../checks/data-loss.ts'
 import type { Cluster } from '../cluster.ts'
@@ -22,6 +23,14 @@ type Tools = { readonly commands: Commands; readonly dataLoss: DataLossCheck }
 
 /** A node serves again this many milliseconds after the last claim by a member of another cluster. */
 const claimMs = 120_000
+
+/** Within this many milliseconds, a majority that agrees has ended every dispute. */
+const comparisonMs = 3000
+
+function isTooFarBehind({ node }: Machine): boolean {
+  const own = node?.cluster().members.find(({ self }) => self)
+  return own?.alarms.some((alarm) => alarm.endsWith(tooFarBehind)) === true
+}
 
 export class Steps {
   readonly #cluster: Cluster
@@ -51,20 +60,6 @@ export class Steps {
       else if (own !== 'nothing to do') return own
     }
     return outcome
-  }
-
-  /**
-   * A copy or a removed node does not list the members that were added later. So the manual says to start it with
-   * the current `cluster.yml` before a recovery (`docs/recovery.md`, "trivet recover refuses"). Returns whether
-   * the stopped node needed that.
-   */
-  startIfOutdated(machine: Machine): boolean {
-    const { dataFaults, intendedMembers } = this.#cluster
-    const isCopy = dataFaults.has(machine, 'older copy')
-    if ((!isCopy && intendedMembers.includes(machine)) || this.#listsIntendedMembers(machine)) return false
-    if (isCopy) this.#declareRestored(machine)
-    this.#commands.start(machine)
-    return true
   }
 
   /** Fails the run if this step costs a member its data or its vote, although harmless steps would do. */
@@ -155,7 +150,7 @@ export class Steps {
     return 'done'
   }
 
-  async #recover(machine: Machine, { salvage = false }: Step): Promise<Outcome> {
+  async #recover(machine: Machine, { salvage = false, settleDispute = false }: Step): Promise<Outcome> {
     const { observer, dataFaults } = this.#cluster
     if (!observer.hasStoppedChecks && dataFaults.isMinority) {
       observer.reportViolation(
@@ -163,9 +158,9 @@ export class Steps {
         `${machine.id} is to be recovered`,
       )
     }
-    if (this.startIfOutdated(machine)) return 'look again'
     const decision = await runRecover(this.#cluster, machine, {
       salvage,
+      settleDispute,
       beforeChange: () => {
         observer.stopChecks()
         return this.#dataLoss.noteChoice(machine)
@@ -213,25 +208,40 @@ export class Steps {
 
   /**
    * Executes a step that asks the operator to check something. After the faults, only an outdated
-   * `cluster.yml`, a wrong state or a removed node that still runs can be found.
+   * `cluster.yml`, a wrong state or a removed node that still runs can be found. A step's text says what to do
+   * then, so the operator does nothing without these words.
    */
-  async #check({ members }: Step, { finding: { problem }, asked }: Origin): Promise<Outcome> {
-    if (problem === 'states-differ') return this.#deleteWrongState()
-    // For a stopped node, these findings are refusals of `trivet recover`.
-    if (problem === 'unknown-members' && !asked.isRunning) return this.#discardRemoved(members, asked)
+  async #check({ members, text }: Step, { finding, asked }: Origin): Promise<Outcome> {
+    const { problem, summary } = finding
+    if (text.includes('with the current file, and with --restored')) return this.#restartIfOutdated(members)
+    if (text.includes('delete only its directory state-N'))
+      return summary.includes(tooFarBehind) ? this.#deleteStateBehind(members) : this.#deleteWrongState()
+    if (text.includes('If they stop a node that was removed, start'))
+      return this.#discardRemoved(members, asked)
+    if (text.includes('a cluster of its own, stop it for good')) return this.#discardOutsider(members)
     if (problem === 'second-cluster' && asked.isRunning && this.#cluster.observer.isInOtherCluster(asked))
       return this.#stopLeftover(members)
-    if (problem === 'quorum-lost') return this.#discardOutsider(members)
     const namesFormerMember = members.some(
       (id) => !this.#cluster.intendedMembers.some((one) => one.id === id),
     )
-    if (problem === 'unknown-members' && namesFormerMember) {
+    if (problem === 'unknown-members' && asked.isRunning && namesFormerMember) {
       await this.#commands.stop(asked)
       this.#commands.start(asked)
       return 'look again'
     }
     if (problem !== 'restore-refused' || this.#listsIntendedMembers(asked)) return 'nothing to do'
     this.#commands.start(asked)
+    return 'look again'
+  }
+
+  async #restartIfOutdated(ids: readonly string[]): Promise<Outcome> {
+    const { machines, dataFaults, lost } = this.#cluster
+    const machine = machines.find(({ id }) => ids.includes(id))
+    if (machine === undefined || lost.has(machine) || this.#listsIntendedMembers(machine))
+      return 'nothing to do'
+    await this.#commands.stop(machine)
+    if (dataFaults.has(machine, 'older copy')) this.#declareRestored(machine)
+    this.#commands.start(machine)
     return 'look again'
   }
 
@@ -268,17 +278,36 @@ export class Steps {
     return 'look again'
   }
 
+  /** The advice forbids this if every right member is too far behind. */
   async #deleteWrongState(): Promise<Outcome> {
-    const wrong = this.#cluster.intendedMembers.find(hasWrongState)
-    const path = wrong?.liveState?.path
-    if (wrong === undefined || path === undefined || this.#hasAgreeingMajority()) {
+    const { intendedMembers, lost } = this.#cluster
+    const wrong = intendedMembers.find(hasWrongState)
+    const right = intendedMembers.filter((machine) => !lost.has(machine) && !hasWrongState(machine))
+    if (wrong === undefined || this.#hasAgreeingMajority() || right.every(isTooFarBehind))
       return 'nothing to do'
-    }
-    await this.#commands.stop(wrong)
-    this.#cluster.noteDataFault(wrong, 'state')
-    await wrong.disk.removeDirectory(path)
-    await wrong.disk.syncDirectory('/data')
-    this.#commands.start(wrong)
+    return this.#deleteState(wrong)
+  }
+
+  /**
+   * Deletes the state of a member that stays too far behind. The simulator cannot write saved values again, so the
+   * run fails if that was the last right state.
+   */
+  async #deleteStateBehind(ids: readonly string[]): Promise<Outcome> {
+    const { running, world } = this.#cluster
+    const machine = running.find(({ id }) => ids.includes(id))
+    if (machine === undefined) return 'nothing to do'
+    await world.sleep(comparisonMs)
+    return isTooFarBehind(machine) ? this.#deleteState(machine) : 'nothing to do'
+  }
+
+  async #deleteState(machine: Machine): Promise<Outcome> {
+    const path = machine.liveState?.path
+    if (path === undefined) return 'nothing to do'
+    await this.#commands.stop(machine)
+    this.#cluster.noteDataFault(machine, 'state')
+    await machine.disk.removeDirectory(path)
+    await machine.disk.syncDirectory('/data')
+    this.#commands.start(machine)
     return 'look again'
   }
 
