@@ -205,8 +205,9 @@ describe('a membership change', () => {
     node.cluster = () => ({ ...status, members })
     const refusal = { status: 409, headers: { 'trivet-error': 'states-differ' } }
     const { peer } = await loadPeerKey(await temporaryDirectory())
-    const body = { id: 'n2', http: 'http://n9:1', p2p: '/dns4/n9/tcp/1', peer, replaces: 'n2' }
-    expect(await as('POST', '/v1/cluster/members?force=true', { body })).toMatchObject(refusal)
+    const member = { id: 'n2', http: 'http://n9:1', p2p: '/dns4/n9/tcp/1', peer, replaces: 'n2' }
+    const request = { body: JSON.stringify(member), headers: { 'content-type': 'application/json' } }
+    expect(await as('POST', '/v1/cluster/members?force=true', request)).toMatchObject(refusal)
     for (const id of ['n1', 'n2'])
       expect(await as('DELETE', `/v1/cluster/members/${id}?force=true`)).toMatchObject(refusal)
     expect(await as('GET', '/v1/backup')).toMatchObject({

@@ -44,15 +44,21 @@ export class DisputeFile {
     return this.#pendingWrite
   }
 
+  /**
+   * Ends the dispute about a deleted state. Call it before the state is opened, which may create an empty state
+   * under the same name.
+   */
+  async forgetDeletedState(): Promise<void> {
+    const { disk, directory } = this.#data
+    const record = await readRecord(this.#data, undefined)
+    if (record !== undefined && !(await disk.list(directory)).includes(record.directory))
+      await removeSmallFile(disk, pathOf(this.#data))
+  }
+
   /** Loads the file. `state` is the open state, if there is one. Call this only when the directory is locked. */
   async read(state: NamedState | undefined): Promise<void> {
-    const { disk, directory } = this.#data
-    const record = await readRecord(this.#data, state)
-    this.#record = record
-    this.#stored = record
-    // A new state may get the name of a deleted one, and must not inherit its dispute.
-    if (record !== undefined && !(await disk.list(directory)).includes(record.directory))
-      await this.set(record.directory, undefined)
+    this.#record = await readRecord(this.#data, state)
+    this.#stored = this.#record
   }
 
   /** Returns the dispute about the state in this directory. */

@@ -2,7 +2,9 @@
 // reached its situation, because a change to Trivet may lead the schedule elsewhere.
 
 import { assert, expect, it } from 'vitest'
+import { DisputeFile } from '../../../src/node/storage/dispute-file.ts'
 import type { Finding, Step } from '../../../src/protocol/diagnosis.ts'
+import { tooFarBehind } from '../../../src/protocol/dispute.ts'
 import { History } from '../../../src/testing/linearizability/history.ts'
 import type { Machine } from '../../../src/testing/simulator/machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -362,6 +364,40 @@ it('the operator repeats a recovery that was refused because of a removed node',
     expect(commitIndexOf(removed)).toBeGreaterThan(commitIndexOf(survivor))
     await settle()
     expect(isRecovered(survivor)).toBe(true)
+  }))
+
+it('the operator deletes the state of a restored copy that is in an old dispute, and too far behind', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, dataLoss, settle } = setting
+    const [n1, n2, restored] = cluster.machines
+    const internals = restored?.node?.internals
+    assert(n1 !== undefined && n2 !== undefined && restored !== undefined && internals?.machine !== undefined)
+    const { disk, clock } = restored.offlineDependencies()
+    const file = new DisputeFile({
+      disk,
+      clock,
+      directory: '/data',
+      self: restored.peer,
+      onNotice: assert.fail,
+    })
+    await file.set(internals.wal.base.directory, { index: internals.machine.lastApplied, peers: [n1.peer] })
+    const copy = await restored.copy()
+    dataLoss.begin()
+    while (cluster.running.some(({ node }) => (node?.status?.baseIndex ?? 0) < 20))
+      await cluster.world.sleep(1000)
+    // The new members are copies, so they are no majority that could end the dispute.
+    await join(setting, { readOnly: false })
+    await join(setting, { readOnly: false })
+    for (const machine of [n1, n2]) if (await commands.remove(machine)) await cluster.lose(machine)
+    await commands.stop(restored)
+    cluster.noteDataFault(restored, 'older copy')
+    restored.restoredLabel = 'today'
+    await restored.putBack(copy)
+    commands.start(restored)
+    await cluster.world.sleep(2500)
+    expect(restored.node?.diagnosis()[0]?.summary).toContain(tooFarBehind)
+    await settle()
+    expect(isReady(restored)).toBe(true)
   }))
 
 it('a write that hung during the healing may still meet its injected disk error', () =>
