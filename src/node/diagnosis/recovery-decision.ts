@@ -17,7 +17,7 @@ import {
   rejoinStepsAfterRecovery,
 } from './recovery-steps.ts'
 import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
-import { checkStep, emptyAndRestartSteps, mountStep, recoverStep, startSteps, stopSteps } from './steps.ts'
+import { checkStep, emptyAndRestartSteps, mountStep, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
 export type ReadinessResponse = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
@@ -228,8 +228,7 @@ function disputeRefusalOf(
     ifLost: {
       members: ids,
       condition: `you accept the state of ${own.id}`,
-      dataAtRisk: `Values that only another member has right are lost, and so are writes that ${own.id} lacks.`,
-      steps: [recoverStep(host, own, { salvage: !own.report.hasState, settleDispute: true })],
+      ...planRecoveryFrom(own, { host, members, stoppedMemberId: own.id, settleDispute: true }),
     },
   }
 }

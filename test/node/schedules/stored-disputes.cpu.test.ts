@@ -119,18 +119,28 @@ it(
     await nodes.down('n2', 'stop')
     const stoppedNode = await inspectStoppedNode(cluster.dataDirectory('n1'))
     const facts = { stoppedNode, data: '/data', host: { type: 'shell' }, responses: new Map() } as const
-    expect(decideRecovery(facts)).toMatchObject({
-      type: 'refused',
-      finding: {
-        members: ['n1', 'n2'],
-        ifLost: { steps: [{ command: 'trivet recover --data /data --settle-dispute --force' }] },
-      },
-    })
+    const { type, finding } = decideRecovery(facts)
+    expect([type, finding.members]).toEqual(['refused', ['n1', 'n2']])
+    expect(finding.ifLost?.steps.slice(1, 3)).toMatchObject([
+      { command: 'trivet recover --data /data --settle-dispute --force' },
+      { action: 'start', members: ['n1'] },
+    ])
     expect(decideRecovery({ ...facts, settleDispute: true }).type).toBe('allowed')
     await recoverFrom(cluster, 'n1')
     await nodes.up('n1')
     await delay(5000)
     expect([await nodes.valueAt('n1'), nodes.alarmsOf('n1')]).toEqual([right, []])
+  }),
+)
+
+it(
+  'the right voter is recovered if the wrong one is lost, and the quorum with it',
+  inVirtualTime(async () => {
+    await using nodes = await startInDispute()
+    await nodes.lose('n3')
+    await nodes.add({ replaces: 'n3' })
+    await nodes.lose('n2')
+    expect(await nodes.operate()).toBe('recovered')
   }),
 )
 

@@ -69,9 +69,9 @@ async function play(seed: number): Promise<Outcome> {
 }
 
 it.each(seeds)(
-  "a difference that a node has noticed never ends in silence, and the manual's steps mend it: seed %d (rule 9)",
+  "a difference that a voter has noticed never ends in silence, and the manual's steps mend it: seed %d (rule 9)",
   (seed) =>
     inVirtualTime(async () => {
-      expect(await play(seed)).toBeOneOf(['healed', 'mended', 'reported', 'unseen'])
+      expect(await play(seed)).toBeOneOf(['healed', 'mended', 'reported', 'recovered', 'unseen'])
     })(),
 )

@@ -3,9 +3,9 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Node } from '../../../src/node/node.ts'
-import { tooFarBehind } from '../../../src/protocol/dispute.ts'
+import { disputeAlarmPattern, tooFarBehind } from '../../../src/protocol/dispute.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
-import { remove, soon, startScheduleCluster, unlessRefused, valueAt } from './steps.ts'
+import { recoverFrom, remove, soon, startScheduleCluster, unlessRefused, valueAt } from './steps.ts'
 
 export const right = 'EUR 100'
 export const wrong = 'EUR 900'
@@ -20,9 +20,11 @@ export type Outcome =
   | 'mended'
   /** The right state was too far behind. The operator has deleted it, and written its value again. */
   | 'reported'
-  /** All members are wrong and none says so, although a node had noticed the difference. */
+  /** The quorum was lost too. The operator has recovered the cluster from a right member. */
+  | 'recovered'
+  /** All members are wrong and none says so, although a voter had noticed the difference. */
   | 'silent'
-  /** All members are wrong, and no node had noticed the difference. */
+  /** All members are wrong, and no voter had noticed the difference. */
   | 'unseen'
   /** The steps do not bring back a ready cluster without an alarm. */
   | 'stuck'
@@ -36,21 +38,25 @@ type View = Readonly<Record<'right' | 'wrong' | 'unready' | 'behind', readonly s
 export class WrongStateCluster implements AsyncDisposable {
   readonly cluster: SimulatedCluster
   members: readonly string[]
-  readonly #log: readonly string[]
+  /** The nodes that have ever logged a dispute of their own. */
+  readonly #alarmed: ReadonlySet<string>
+  readonly #replicas = new Set<string>()
   readonly #running: Set<string>
   readonly #lost = new Set<string>()
 
-  private constructor(cluster: SimulatedCluster, log: readonly string[]) {
+  private constructor(cluster: SimulatedCluster, alarmed: ReadonlySet<string>) {
     this.cluster = cluster
     this.members = cluster.ids
-    this.#log = log
+    this.#alarmed = alarmed
     this.#running = new Set(cluster.ids)
   }
 
   static async start({ seed = 1, voters = 3 } = {}): Promise<WrongStateCluster> {
-    const log: string[] = []
-    const onLog = (_: string, message: string) => void log.push(message)
-    return new WrongStateCluster(await startScheduleCluster({ seed, nodes: voters, parts, onLog }), log)
+    const alarmed = new Set<string>()
+    const onLog = (id: string, message: string) => {
+      if (disputeAlarmPattern.test(message)) alarmed.add(id)
+    }
+    return new WrongStateCluster(await startScheduleCluster({ seed, nodes: voters, parts, onLog }), alarmed)
   }
 
   async up(...ids: readonly string[]): Promise<void> {
@@ -103,6 +109,7 @@ export class WrongStateCluster implements AsyncDisposable {
     const member = { ...cluster.address(id), readOnly }
     if (!(await this.#atLeader((leader) => leader.addMember(member, { ...soon(), replaces }))))
       return undefined
+    if (readOnly) this.#replicas.add(id)
     this.members = [...this.members.filter((other) => other !== replaces), id]
     for (const each of cluster.ids) cluster.list(each, [...new Set([...this.members, each])])
     return id
@@ -148,7 +155,7 @@ export class WrongStateCluster implements AsyncDisposable {
     await this.up(...this.members)
     for (let round = 0; round < 4; round++) {
       const view = await this.#settle()
-      const wasNoticed = this.#log.some((message) => message.includes('states differ'))
+      const wasNoticed = this.#alarmed.difference(this.#replicas).size > 0
       if (view.isCalm) return view.wrong.length === 0 ? outcome : wasNoticed ? 'silent' : 'unseen'
       const lost = this.members.find((id) => this.#lost.has(id))
       const hasCurrentRight = view.right.some((id) => !view.behind.includes(id))
@@ -161,6 +168,9 @@ export class WrongStateCluster implements AsyncDisposable {
         outcome = 'reported'
         await delay(5000)
         await this.#set('balance', right, 140)
+      } else if (lost !== undefined && this.#leader === undefined) {
+        await this.#recoverFrom(view.right[0] ?? view.wrong[0] ?? lost)
+        outcome = 'recovered'
       } else if (lost !== undefined) {
         const id = await this.add({ replaces: lost })
         if (id !== undefined) await this.up(id)
@@ -171,6 +181,15 @@ export class WrongStateCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const id of [...this.#running]) await this.down(id)
+  }
+
+  async #recoverFrom(id: string): Promise<void> {
+    for (const member of this.members) await this.down(member, 'stop')
+    await recoverFrom(this.cluster, id)
+    this.members = [id]
+    await this.up(id)
+    await this.cluster.ready([id])
+    await this.up((await this.add({})) ?? id)
   }
 
   /** Waits until nothing is amiss, or until the operator has had something to do for eight seconds. At most 75 s. */
@@ -201,6 +220,13 @@ export class WrongStateCluster implements AsyncDisposable {
     return { ...lists, hasAlarm, isCalm: !hasAlarm && lists.unready.length === 0 && areEqual }
   }
 
+  get #leader(): Node | undefined {
+    return [...this.#running]
+      .flatMap((id) => this.#node(id) ?? [])
+      .filter(({ status }) => status?.role === 'leader')
+      .sort((one, other) => (other.status?.term ?? 0) - (one.status?.term ?? 0))[0]
+  }
+
   #node(id: string): Node | undefined {
     return this.#running.has(id) && this.cluster.failure(id) === undefined ? this.cluster.node(id) : undefined
   }
@@ -212,10 +238,7 @@ export class WrongStateCluster implements AsyncDisposable {
   /** Returns whether the call has succeeded at the leader within this many tries. */
   async #atLeader(call: (leader: Node) => Promise<unknown>, tries = 8): Promise<boolean> {
     for (let left = tries; left > 0; left--) {
-      const [leader] = [...this.#running]
-        .flatMap((id) => this.#node(id) ?? [])
-        .filter(({ status }) => status?.role === 'leader')
-        .sort((one, other) => (other.status?.term ?? 0) - (one.status?.term ?? 0))
+      const leader = this.#leader
       if (leader !== undefined && (await unlessRefused(call(leader).then(() => true)))) return true
       await delay(500)
     }
