@@ -97,12 +97,14 @@ describe('the cluster time (the shared clock that the leader keeps)', () => {
     expect(time.advance(undefined, 5)).toBe(begun + hour)
   })
 
-  it("always adopts the time that the leader reports, and a follower's time only while this node has none", () => {
+  it('always adopts the time that the leader reports, and until then the latest time of a follower', () => {
     const { time, pass } = setUp()
     time.adoptPeerTime(100, false)
     time.adoptPeerTime(900, false)
-    expect(time.now).toBe(100)
+    time.adoptPeerTime(300, false)
+    expect(time.now).toBe(900)
     time.adoptPeerTime(500, true)
+    time.adoptPeerTime(900, false)
     pass(7)
     expect(time.now).toBe(507)
   })

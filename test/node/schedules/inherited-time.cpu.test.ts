@@ -85,3 +85,59 @@ it(
     expect(lifetime).toBeLessThanOrEqual(1.1 * ttl)
   }),
 )
+
+it(
+  'one clock that is behind after a reboot does not set the time back, if another member has kept counting (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    const lifetime = await lifetimeOf(cluster, async () => {
+      cluster.partition(['n3'], ['n1', 'n2'])
+      await cluster.set('n1', 'only at n1 and n2', 'v')
+      await cluster.crash('n1', 'n2')
+      await delay(15_000)
+      cluster.network.heal()
+      cluster.machine('n1').clockOffsetMs = -600_000
+      await cluster.start('n1')
+    })
+    expect(lifetime).toBeLessThanOrEqual(1.1 * ttl)
+  }),
+)
+
+it(
+  'a node that is frozen right after its start does not lead with the time of a status that has waited (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.partition(['n3'], ['n1', 'n2'])
+    await cluster.set('n1', 'only at n1 and n2', 'v')
+    await cluster.crash('n1', 'n2')
+    await cluster.start('n1')
+    await delay(300)
+    cluster.network.heal()
+    cluster.machine('n1').process.freeze()
+    await delay(10_000)
+    cluster.machine('n1').process.thaw()
+    await cluster.ready(['n1'])
+    const lifetime = await lifetimeOf(cluster, async () => {
+      await cluster.crash('n1', 'n3')
+      await startNodes(cluster, 'n1', 'n3')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
+
+it(
+  "a member that has missed corrections follows a leader's fresh status, also if it leads at once (rule 23)",
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.partition(['n3'], ['n1', 'n2'])
+    setClocks(cluster, -600_000)
+    await delay(100_000)
+    setClocks(cluster, 0)
+    const lifetime = await lifetimeOf(cluster, async () => {
+      cluster.network.heal()
+      await delay(300)
+      await makeLeader(cluster, 'n3')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
