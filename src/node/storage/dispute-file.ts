@@ -22,7 +22,7 @@ type Place = Pick<DataDirectory, 'disk' | 'directory'> & { readonly self: Member
 
 /** Returns the ids of the members in the dispute about a stopped node's state, or none. Changes no file. */
 export async function readDisputingMembers(place: Place, state: NamedState): Promise<string[]> {
-  const record = await readRecord(place, state)
+  const record = recordOf(await readSmallFile(place.disk, pathOf(place)), place, state)
   if (record?.directory !== state.name) return []
   const idOf = (peer: MemberId) => state.meta.configuration.members.find((one) => one.peer === peer)?.id
   return [place.self, ...record.peers].map((peer) => idOf(peer) ?? peer).sort()
@@ -31,7 +31,7 @@ export async function readDisputingMembers(place: Place, state: NamedState): Pro
 export class DisputeFile {
   readonly #data: DataDirectory & Place
   #record: DisputeRecord | undefined
-  /** What the disk has. It is unknown after a failed write. */
+  /** What the disk has. It is unknown after a failed write, and if the file is corrupt. */
   #stored: DisputeRecord | undefined | 'unknown'
   #pendingWrite: Promise<void> | undefined
 
@@ -50,15 +50,16 @@ export class DisputeFile {
    */
   async forgetDeletedState(): Promise<void> {
     const { disk, directory } = this.#data
-    const record = await readRecord(this.#data, undefined)
+    const record = recordOf(await readSmallFile(disk, pathOf(this.#data)), this.#data, undefined)
     if (record !== undefined && !(await disk.list(directory)).includes(record.directory))
       await removeSmallFile(disk, pathOf(this.#data))
   }
 
   /** Loads the file. `state` is the open state, if there is one. Call this only when the directory is locked. */
   async read(state: NamedState | undefined): Promise<void> {
-    this.#record = await readRecord(this.#data, state)
-    this.#stored = this.#record
+    const content = await readSmallFile(this.#data.disk, pathOf(this.#data))
+    this.#record = recordOf(content, this.#data, state)
+    this.#stored = content === 'corrupt' ? 'unknown' : this.#record
   }
 
   /** Returns the dispute about the state in this directory. */
@@ -96,8 +97,11 @@ export class DisputeFile {
 }
 
 /** A corrupt file still shows that there was a dispute, so it counts as a dispute with all other members. */
-async function readRecord(place: Place, state: NamedState | undefined): Promise<DisputeRecord | undefined> {
-  const content = await readSmallFile(place.disk, pathOf(place))
+function recordOf(
+  content: object | 'absent' | 'corrupt',
+  place: Place,
+  state: NamedState | undefined,
+): DisputeRecord | undefined {
   if (typeof content === 'object') return content as DisputeRecord
   if (content === 'absent' || state === undefined) return undefined
   const peers = state.meta.configuration.members.map(({ peer }) => peer).filter((peer) => peer !== place.self)

@@ -172,3 +172,35 @@ it(
     expect(cluster.node(id).metrics().snapshots.installed).toBe(1)
   }),
 )
+
+it(
+  'a corrupt file `disputed` does not outlast its state',
+  inVirtualTime(async () => {
+    await using nodes = await startInDispute()
+    nodes.cluster.disk('n2').flip('/data/disputed', 200)
+    await nodes.deleteStates('n2')
+    await delay(10_000)
+    await nodes.down('n2')
+    await nodes.up('n2')
+    await delay(5000)
+    expect(nodes.alarmsOf('n2')).toEqual([])
+  }),
+)
+
+it(
+  'no node says that the cluster serves while its quorum needs a member that is too far behind',
+  inVirtualTime(async () => {
+    await using nodes = await startInDispute()
+    await nodes.down('n1')
+    await spreadToThird(nodes, 120)
+    await nodes.up('n1')
+    await delay(8000)
+    await nodes.down('n2')
+    await delay(8000)
+    const summaries = nodes.cluster
+      .node('n3')
+      .diagnosis()
+      .map(({ summary }) => summary)
+    expect(summaries).toContain('n2 is down or cut off.')
+  }),
+)

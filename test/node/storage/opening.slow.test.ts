@@ -1,6 +1,6 @@
 // Tests how often a start reads a state with a corrupt value, on a real disk.
 
-import { open } from 'node:fs/promises'
+import { open, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { Storage } from '../../../src/node/storage/storage.ts'
@@ -85,3 +85,28 @@ it('keeps a state whose value is wrong in only two reads', async () => {
   await fill(directory)
   expect(await start(directory, 2)).toMatchObject({ repairs: 0 })
 })
+
+it.each(['at a start', 'at run time'])(
+  'keeps the dispute about a state whose rows are copied %s (rule 9)',
+  async (when) => {
+    await using testStates = new TestStates()
+    const directory = await testStates.directory()
+    await fill(directory)
+    const dispute = { index: 50, peers: ['another'] }
+    const storage = await openStorage(directory)
+    await storage.recordDispute(dispute)
+    if (when === 'at run time') {
+      const copy = await storage.recheckState({ knownCorruption: 'A read has failed twice.' })
+      if (copy.type !== 'intact') return expect.fail(copy.why)
+      const { lastApplied: index, lastAppliedTerm: term, configuration } = copy.machine
+      await storage.install(copy, { index, term, configuration })
+      expect.soft(storage.dispute).toMatchObject(dispute)
+    }
+    await storage.close()
+    if (when === 'at a start') await rm(join(directory, 'state-0/CURRENT'))
+    const reopened = await openStorage(directory)
+    await reopened.close()
+    expect(reopened.log?.wal.base.directory).toBe('state-1')
+    expect(reopened.dispute).toMatchObject(dispute)
+  },
+)
