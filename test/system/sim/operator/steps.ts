@@ -281,11 +281,12 @@ export class Steps {
   /** The advice forbids this if every right member is too far behind. */
   async #deleteWrongState(): Promise<Outcome> {
     const { intendedMembers, lost } = this.#cluster
-    const wrong = intendedMembers.find(hasWrongState)
-    const right = intendedMembers.filter((machine) => !lost.has(machine) && !hasWrongState(machine))
-    if (wrong === undefined || this.#hasAgreeingMajority() || right.every(isTooFarBehind))
+    const wrong = intendedMembers.filter(hasWrongState)
+    const right = intendedMembers.filter((machine) => !lost.has(machine) && !wrong.includes(machine))
+    if (wrong.length === 0 || this.#hasAgreeingMajority() || right.every(isTooFarBehind))
       return 'nothing to do'
-    return this.#deleteState(wrong)
+    for (const machine of wrong) await this.#deleteState(machine)
+    return 'look again'
   }
 
   /**
