@@ -76,7 +76,7 @@ export function cannotRestoreSoleVoterFinding(
         members: [id],
         condition: 'those nodes are members, and have their data',
         dataAtRisk:
-          'If those nodes were never added, this copy has the only data. Then start it without --restored instead.',
+          'If those nodes are empty or were never added, this copy has the only data, and emptying it loses that data. Then start it without --restored instead.',
         steps: [emptyDirectoryStep(host, own), ...startSteps(host, [own], omitRestoredFlagAdvice)],
       },
     }

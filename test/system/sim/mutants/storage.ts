@@ -104,12 +104,12 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'lets the old state go before the log names the new one',
     'node/storage/storage.ts',
-    `    await wal.install(newBase)
+    `    await this.#installBase(newBase)
     await this.logAndState?.machine.close()
 `,
     `    await this.logAndState?.machine.close()
     await this.stateDirectories.removeUnneeded((name) => name === newBase.directory)
-    await wal.install(newBase)
+    await this.#installBase(newBase)
 `,
   ),
   mutantOf(
