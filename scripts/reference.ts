@@ -45,7 +45,7 @@ function signaturesOf(nodes: readonly Node[]): readonly Code[] {
     text: node
       .getSourceFile()
       .text.slice(node.getStart(), bodyOf(node)?.getStart() ?? node.end)
-      .replace(/^(export |async |readonly )+/, '')
+      .replace(/^(export |declare |async |readonly )+/, '')
       .trim(),
     scope: node,
   }))

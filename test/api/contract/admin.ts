@@ -246,6 +246,18 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect(misspelt.json['detail']).toContain('A number and a unit')
     })
 
+    test("a rotation takes the client's secret, unless it is too short or in use", async () => {
+      const name = uniqueName('turn')
+      const path = `/v1/tokens/${name}/rotate`
+      const first = await mint({ name, stores: ['carts'] })
+      expectProblem(await post(path, { secret: 'x'.repeat(19) }), 400, 'invalid-request', 'secret')
+      expectProblem(await post(path, { secret: first }), 409, 'token-exists')
+      const secret = uniqueName('a-secret-of-the-client')
+      expect(await post(path, { secret })).toMatchObject({ status: 200, json: { name, secret } })
+      expect((await as('GET', '/v1/me', { token: secret })).status).toBe(200)
+      expectProblem(await as('GET', '/v1/me', { token: first }), 401, 'unauthenticated')
+    })
+
     test('a token that may mint tokens cannot grant more access than it has, and manages only the tokens that it minted', async () => {
       const name = uniqueName('minter')
       const minter = await mint({

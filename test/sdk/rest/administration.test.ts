@@ -1,5 +1,6 @@
 // The administrative calls of a client: stores, tokens and apps.
 
+import { inspect } from 'node:util'
 import { expect, it } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
 import { AppClient } from '../../../src/sdk/mattermost.ts'
@@ -54,7 +55,7 @@ it('mintToken sends a secret that the caller has chosen, for admin, monitor and 
   ])
 })
 
-it('revokes and rotates tokens, and does not retry a rotation whose response is lost', async () => {
+it('revokes and rotates tokens', async () => {
   await api.client.mintToken({ name: 'web', stores: ['default'] })
   await expect(client.revokeToken('a/b')).rejects.toMatchObject({ outcome: 'none' })
   const rotated = await client.rotateToken('web', { overlap: '1h' })
@@ -62,13 +63,48 @@ it('revokes and rotates tokens, and does not retry a rotation whose response is 
   expect((await me(rotated.secret)).principal.name).toBe('web')
   expect(sent()).toEqual([
     { what: 'DELETE /v1/tokens/a%2Fb', body: undefined },
-    { what: 'POST /v1/tokens/web/rotate', body: { overlap: '1h' } },
+    { what: 'POST /v1/tokens/web/rotate', body: { overlap: '1h', secret: rotated.secret } },
   ])
-  server.faults.push({ type: 'cutAfter' })
-  await expect(client.rotateToken('web')).rejects.toMatchObject({ code: 'outcome-unknown' })
-  expect(sent()).toHaveLength(3)
   await client.revokeToken('web')
   expect((await client.tokens()).map(({ name }) => name)).not.toContain('web')
+})
+
+const isRotation = ({ path }: { readonly path: string }): boolean => path.endsWith('/rotate')
+
+it('rotates a token once and returns its secret, even if the first response is lost', async () => {
+  await client.mintToken({ name: 'web', stores: ['default'] })
+  server.faults.push({ type: 'cutAfter', on: isRotation })
+  const { secret, ...rotated } = await client.rotateToken('web', { overlap: '1h', ttl: '1d' })
+  expect(rotated).toEqual({ name: 'web', expires: inHours(1), tokenExpires: inHours(24) })
+  expect((await me(secret)).principal.name).toBe('web')
+  expect((await client.tokens()).filter(({ name }) => name === 'web')).toHaveLength(2)
+})
+
+it("keeps the new secret of the caller's own token on the error, and out of logs, if the response is lost", async () => {
+  const { secret: token } = await client.mintToken({ name: 'own', admin: true })
+  server.faults.push({ type: 'cutAfter', on: isRotation })
+  await using own = connect({ endpoints: [server.url], token })
+  const error = await own.rotateToken('own').catch((reason) => reason)
+  expect(error.code).toBe('outcome-unknown')
+  expect((await me(error.secret)).principal.name).toBe('own')
+  expect(inspect(error) + JSON.stringify(error)).not.toContain(error.secret)
+})
+
+it('lets an earlier node make the secret, and then does not retry a rotation whose response is lost', async () => {
+  await client.mintToken({ name: 'old', stores: ['default'] })
+  await using old = connect({
+    endpoints: [server.url],
+    token: 'secret',
+    fetch: async (url, request) =>
+      String(request?.body).includes('"secret"')
+        ? Response.json({ code: 'invalid-request', field: 'secret' }, { status: 400 })
+        : fetch(url, request),
+  })
+  expect((await me((await old.rotateToken('old')).secret)).principal.name).toBe('old')
+  server.faults.push({ type: 'cutAfter', on: isRotation })
+  const error = await old.rotateToken('old').catch((reason) => reason)
+  expect([error.code, error.secret]).toEqual(['outcome-unknown', undefined])
+  expect(server.seen.filter(isRotation)).toHaveLength(2)
 })
 
 it('lists tokens and apps, and removes an app', async () => {

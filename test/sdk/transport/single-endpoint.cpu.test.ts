@@ -154,9 +154,12 @@ describe('a client with a single endpoint', () => {
       expect(signals.map(({ aborted }) => aborted)).toEqual([true, true, true, true])
     }))
 
-  it('never retries a non-idempotent call, such as a token rotation or a revert, that gets no response', () =>
+  it('never retries a non-idempotent call, such as a change of the leader or a revert, that gets no response', () =>
     withOneAddress(async ({ client, store, route }) => {
-      for (const call of [() => client.rotateToken('any'), () => store.revert({ to: 1, prefix: 'k' })]) {
+      for (const call of [
+        () => client.transferLeadership('n2'),
+        () => store.revert({ to: 1, prefix: 'k' }),
+      ]) {
         const signals = route([], silent)
         await expect(call()).rejects.toMatchObject({ code: 'outcome-unknown' })
         expect(signals).toHaveLength(1)
