@@ -1,7 +1,7 @@
 // Tests the commands that the jobs of the Helm chart run.
 
 import { randomUUID } from 'node:crypto'
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { copyFile, readdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { activateTokenSecret } from '../../../src/cli/kubernetes/job-tokens.ts'
@@ -28,6 +28,69 @@ async function job(at: RestCluster, token: string, ...args: readonly string[]): 
   return `${status} ${stdout}${stderr}`
 }
 
+const dated = (year: number) => `trivet-${year}0101T000000Z.backup`
+
+/** Runs the backup job as if the clock gave this name. Resolves with its output. */
+async function backUpAs(
+  at: RestCluster,
+  directory: string,
+  name: string,
+  ...flags: string[]
+): Promise<string> {
+  const output = await job(at, admin, 'backup', directory, ...flags)
+  await rename(join(directory, /^0 .*wrote (\S+),/s.exec(output)?.[1] ?? output), join(directory, name))
+  return output
+}
+
+async function setKey(at: RestCluster, key: string): Promise<void> {
+  await using client = connect({ endpoints: [at.next()], token: admin })
+  await client.store('default').set(key, '')
+}
+
+const oneNode = { nodes: 1, api: { threads: 0 } }
+
+it('after a loss of all volumes, the backups of the empty cluster are not restored, and replace no good one', async () => {
+  await using lost = await start(6, oneNode)
+  await using empty = await start(7, oneNode)
+  await using fresh = await start(8, oneNode)
+  await using later = await start(9, oneNode)
+  const directory = await temporaryDirectory()
+  await setKey(lost, 'kept')
+  await backUpAs(lost, directory, dated(2001))
+  await backUpAs(empty, directory, dated(2002), '--keep', '1')
+  const restore = (at: RestCluster, path: string) => job(at, admin, 'setup', '--restore', path)
+  expect(await restore(fresh, directory)).toMatch(/^1 .*different clusters.*restore\.file/)
+  // It does not help the new cluster to overtake the revision of the lost one.
+  for (const key of ['a', 'b', 'c']) await setKey(empty, key)
+  expect(await backUpAs(empty, directory, dated(2003), '--keep', '1')).toContain(
+    `kept ${dated(2001)}, because it is of another cluster`,
+  )
+  expect(await restore(fresh, directory)).toMatch(/^1 .*different clusters/)
+  expect(await restore(fresh, join(directory, dated(2001)))).toMatch(/^0 restored 1 key/)
+  await backUpAs(fresh, directory, dated(2004), '--keep', '1')
+  expect((await readdir(directory)).sort()).toEqual([2001, 2003, 2004].map(dated))
+  // The restored cluster is lost too, and another empty one follows it.
+  await copyFile(join(directory, dated(2003)), join(directory, dated(2005)))
+  expect(await restore(later, directory)).toMatch(/^1 .*different clusters/)
+  await rename(join(directory, dated(2005)), join(directory, 'aside'))
+  expect(await restore(later, directory)).toContain(`the backup was ${join(directory, dated(2004))}`)
+})
+
+it('the jobs go by revisions under a wrong clock, and neither delete nor pass over a backup that they cannot read', async () => {
+  await using lost = await start(6, oneNode)
+  await using fresh = await start(7, oneNode)
+  const directory = await temporaryDirectory()
+  await writeFile(join(directory, dated(2000)), '')
+  for (const year of [2999, 2998, 2001]) {
+    await setKey(lost, String(year))
+    await backUpAs(lost, directory, dated(year), '--keep', '2')
+  }
+  expect((await readdir(directory)).sort()).toEqual([2000, 2001, 2998].map(dated))
+  expect(await job(fresh, admin, 'setup', '--restore', directory)).toMatch(/^1 .*2000.* cannot be read/)
+  await rename(join(directory, dated(2000)), join(directory, 'aside'))
+  expect(await job(fresh, admin, 'setup', '--restore', directory)).toMatch(/^0 restored 3 keys/)
+})
+
 it('the backup job keeps the newest backups, and the setup job restores the latest into a new cluster', async () => {
   await using lost = await start(1)
   await using fresh = await start(2)
@@ -43,9 +106,9 @@ it('the backup job keeps the newest backups, and the setup job restores the late
 
   await using client = connect({ endpoints: [lost.next()], token: admin })
   await client.store('default').set('kept', 'yes')
-  const dated = (year: number) => `trivet-${year}0101T000000Z.backup`
-  for (const name of [dated(2001), dated(2002), `${dated(2003)}.partial`, 'trivet-mine.backup'])
-    await writeFile(join(directory, name), '')
+  await backUpAs(lost, directory, dated(2001))
+  for (const name of [dated(2002), `${dated(2003)}.partial`, 'trivet-mine.backup'])
+    await copyFile(join(directory, dated(2001)), join(directory, name))
   expect(await job(lost, second, 'backup', directory, '--keep', '1')).not.toMatch(/^0/)
   expect(await readdir(directory)).toHaveLength(5)
   const [, written] =
@@ -66,9 +129,8 @@ it('the backup job keeps the newest backups, and the setup job restores the late
 
 it("the rotation command in docs/kubernetes.md can be repeated, and replaces the Helm chart's admin secret even after a restore", async () => {
   const inSecret = 'admin-secret-of-the-new-installation'
-  const small = { nodes: 1, api: { threads: 0 } }
-  await using lost = await start(4, small)
-  await using fresh = await start(5, small, inSecret)
+  await using lost = await start(4, oneNode)
+  await using fresh = await start(5, oneNode, inSecret)
   const directory = await temporaryDirectory()
   expect(await job(lost, admin, 'backup', directory)).toMatch(/^0 /)
   expect(await job(fresh, inSecret, 'setup', '--restore', directory)).toMatch(/^0 /)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { chown, cp, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { chown, cp, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import tls from 'node:tls'
@@ -249,40 +249,49 @@ async function replica(trivet: Installation): Promise<void> {
 }
 
 /**
- * Makes a scheduled backup. Then all volumes and the Secret are lost, and a new installation restores the
- * backup.
+ * Makes scheduled backups. Then all volumes are lost, and the job backs up the new, empty cluster. A new
+ * installation with a new Secret restores the last good backup.
  */
 async function backup(trivet: Installation): Promise<void> {
   const values = ['backup.enabled=true', 'backup.keep=2']
   await trivet.install(...values)
   const directory = await trivet.directoryOf('trivet-backups')
-  const older = 'trivet-20010101T000000Z.backup'
-  const old = 'trivet-20020101T000000Z.backup'
-  for (const name of [older, old]) await writeFile(join(directory, name), '')
+  await trivet.backUp('older')
+  const [older = ''] = await readdir(directory)
+  await trivet.backUp('old')
   const load = await trivet.startLoad()
   await load.progress(50)
   const saved = load.acknowledged
   await trivet.upgrade('backup.schedule=* * * * *')
-  const files = await until('a scheduled backup', async () => {
-    const names = (await readdir(directory)).sort()
+  await until('a scheduled backup', async () => {
+    const names = await readdir(directory)
     assert(names.length === 2 && !names.includes(older))
-    return names
   })
-  say(`backups: ${files.join(' ')}`)
   await load.finish()
 
+  const loseVolumes = async () => {
+    await trivet.untilNoPods()
+    for (const pod of voters)
+      await rm(join(await trivet.directoryOf(`data-${pod}`), 'node'), { recursive: true })
+  }
+  await trivet.upgrade('backup.schedule=0 0 29 2 *', 'replicas=0')
+  await trivet.kubectl`delete jobs --all`
+  await loseVolumes()
+  const good = (await readdir(directory)).filter((name) => name.endsWith('.backup')).sort()
+  await trivet.upgrade('replicas=3')
+  for (const night of [1, 2, 3]) await trivet.backUp(`empty-${night}`)
+  const files = (await readdir(directory)).sort()
+  say(`backups: ${files.join(' ')}`)
+  assert.deepEqual(files.slice(0, -2), good)
+
   await trivet.helm`uninstall trivet`
-  await trivet.untilNoPods()
-  for (const pod of voters)
-    await rm(join(await trivet.directoryOf(`data-${pod}`), 'node'), { recursive: true })
+  await loseVolumes()
   await trivet.kubectl`delete secret trivet`
   await assert.rejects(trivet.install(...values), /The volume data-trivet-0 exists/)
   await trivet.kubectl`delete pvc -l app=trivet`
-  await assert.rejects(
-    trivet.install(...values, 'restore.claim=trivet-backups', 'restore.file=missing'),
-    /trivet-setup/,
-  )
-  await trivet.upgrade('restore.file=')
+  await assert.rejects(trivet.install(...values, 'restore.claim=trivet-backups'), /trivet-setup/)
+  assert.match(await trivet.kubectl`logs job/trivet-setup`, /different clusters.*restore\.file/)
+  await trivet.upgrade(`restore.file=${good.at(-1)}`)
   await load.expectKept(saved)
   await trivet.backUp('with-the-new-token')
 }

@@ -3,7 +3,7 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir, readdir, rename, rm, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { isReachable } from '../../../src/cli/server/ports.ts'
@@ -84,9 +84,14 @@ it("a cluster that has lost all its volumes is restored from the backup job's co
     /^1 .*invalid-request: .*backup/s,
   )
   expect(await complete()).toEqual(['other', dated(2001), dated(2002)])
+  const [, first = ''] =
+    /^0 6 keys .*cannot be read.*wrote (\S+), deleted 0 older/s.exec(await backUp()) ?? []
+  await rename(join(stored, first), join(stored, dated(2001)))
+  await copyFile(join(stored, dated(2001)), join(stored, dated(2003)))
   const [, written] = /^0 6 keys .*wrote (\S+), deleted 1 older/s.exec(await backUp()) ?? []
-  expect((await readdir(stored)).sort()).toEqual(['other', dated(2002), written])
-  expect(await restore()).toMatch(/^4 .*condition-failed/s)
+  expect((await readdir(stored)).sort()).toEqual(['other', dated(2002), dated(2003), written])
+  expect(await restore()).toMatch(/^1 .*cannot be read.*restore\.file/s)
+  expect(await restore(written)).toMatch(/^4 .*condition-failed/s)
 
   await cluster.kill('n1')
   const { data } = cluster.node('n1')
@@ -96,6 +101,7 @@ it("a cluster that has lost all its volumes is restored from the backup job's co
   cluster.start('n1')
   expect(await restore('missing')).toMatch(/^1 .*s3:bucket\/trivet\/missing does not exist/s)
   expect(await restore(dated(2002))).toMatch(/^1 .*invalid-request/s)
+  await rm(join(stored, dated(2002)))
   expect(await restore()).toMatch(new RegExp(`^0 restored 6 keys.*${written}`, 's'))
   await eventually('the registration', () => store.exists(registration.key))
   expect(large.equals((await store.get('large/5')) ?? Buffer.of())).toBe(true)
