@@ -4,6 +4,7 @@
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { readDeployFile } from '../../../src/cli/deploy/deploy-file.ts'
 import { init } from '../../../src/cli/server/init.ts'
 import { joinNodes } from '../../../src/cli/server/init-join.ts'
 import { loadConfig } from '../../../src/node/config/config.ts'
@@ -197,6 +198,14 @@ describe('trivet init --join', () => {
       p2p: '/ip4/0.0.0.0/tcp/7101',
       redis: { host: '0.0.0.0', port: 6379 },
     })
+  })
+
+  it('loses no node if several runs overlap', async () => {
+    const { cwd, add } = await clusterDirectory('n1=10.0.0.1')
+    await Promise.all([2, 3, 4].map((number) => add(`n${number}=10.0.0.${number}`)))
+    const ids = ['n1', 'n2', 'n3', 'n4']
+    expect((await nodesOf(cwd)).map(({ id }) => id).sort()).toEqual(ids)
+    expect([...(await readDeployFile(join(cwd, 'cluster'))).nodes.keys()].sort()).toEqual(ids)
   })
 
   it("changes no file if the new node's address or the cluster directory is invalid", async () => {

@@ -1,14 +1,16 @@
 // Tests `trivet start` when the node cannot run: it prints one sentence, exits with 1, and changes nothing.
-// It also tests the warning about `TRIVET_DATA`.
+// It also tests `TRIVET_DATA`, and what a running node does with an expired certificate or an unread log.
 
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmod, chown, cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { connect as connectTls } from 'node:tls'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { loadPeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { type Finished, temporaryDirectory, trivet } from '../../support/cli-process.ts'
 import { mainFile } from '../../support/executable.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
@@ -190,4 +192,83 @@ it.for([
   }
   expect(warnings).toEqual(warns ? [expect.stringMatching(/in \/.*\/other, and not in \/.*\/n1\./)] : [])
   expect(await readdir(join(directory, variable))).toContain('lock')
+})
+
+it.each(['', 'not/yet/created'])(
+  'refuses a TRIVET_DATA on the root file system, if cluster.yml names a directory on a volume: %j',
+  async (subdirectory) => {
+    const { directory } = await setUpNode()
+    const [volume, inside] = [await mkdtemp('/dev/shm/trivet-'), await mkdtemp('/var/tmp/trivet-')]
+    for (const path of [volume, inside]) onTestFinished(() => rm(path, { recursive: true }))
+    const file = join(directory, 'cluster.yml')
+    await writeFile(file, (await readFile(file, 'utf8')).replace('./n1', join(volume, subdirectory)))
+    const args = ['start', '--config', file, '--node', 'n1']
+    const env = { TRIVET_DATA: join(inside, 'node') }
+    expectRefusal(await trivet(args, { env }), /^TRIVET_DATA puts the data in .* --data\.$/m)
+    // These get as far as the missing key.
+    expectRefusal(await trivet([...args, '--data', env.TRIVET_DATA], { env }), /no peer key/)
+    expectRefusal(await trivet(args, { env: { TRIVET_DATA: join(volume, 'other') } }), /no peer key/)
+  },
+)
+
+/** Starts the node, and resolves once it listens. Its log goes to standard output, and is collected. */
+async function run({ directory }: NodeSetup, env = {}) {
+  const args = [mainFile, 'start', '--config', 'cluster.yml', '--node', 'n1', '--threads', '2']
+  const child = spawn(process.execPath, args, {
+    cwd: directory,
+    env: { TRIVET_LOG_OUTPUT: 'stdout', ...env },
+  })
+  onTestFinished(() => void child.kill('SIGKILL'))
+  let log = ''
+  child.stdout.on('data', (chunk) => (log += chunk))
+  const logs = (text: string) =>
+    eventually(() => expect(log.includes(text), text).toBe(true), { seconds: 30 })
+  await logs('n1 listens')
+  return { child, logs }
+}
+
+it.each([
+  { what: 'it has', days: 0, issuerDays: 90 },
+  { what: 'its issuer has', days: 90, issuerDays: 0 },
+])(
+  'keeps a valid certificate if its successor is useless, because $what expired',
+  async ({ days, issuerDays }) => {
+    const setup = await setUpNode({ scheme: 'https', more: 'tls: { cert: tls.crt, key: tls.key }\n' })
+    const shell = (input: string) =>
+      execFileSync('sh', ['-e'], { cwd: setup.directory, input, stdio: 'pipe' })
+    shell(`for name in ca tls; do
+    openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout $name.key -out $name.csr -subj /CN=$name
+  done`)
+    const issue = (serial: number, ownDays: number, caDays: number) =>
+      shell(`openssl x509 -req -in ca.csr -key ca.key -days ${caDays} -out ca.crt
+      openssl x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -days ${ownDays} -set_serial ${serial} -out own.crt
+      cat own.crt ca.crt > new.crt && mv new.crt tls.crt`)
+    const serialInUse = async () => {
+      const socket = connectTls({ host: '127.0.0.1', port: setup.http, rejectUnauthorized: false })
+      await once(socket, 'secureConnect')
+      const { serialNumber } = socket.getPeerCertificate()
+      socket.destroy()
+      return Number(serialNumber)
+    }
+    issue(1, 90, 90)
+    const { child, logs } = await run(setup)
+    await eventually(async () => expect(await serialInUse()).toBe(1), { seconds: 30 })
+    issue(2, days, issuerDays)
+    await logs('so the node keeps the previous one')
+    expect(await serialInUse()).toBe(1)
+    issue(3, 1, 1)
+    child.kill('SIGHUP')
+    await eventually(async () => expect(await serialInUse()).toBe(3), { seconds: 30 })
+  },
+)
+
+it('drops log lines beyond 16 MiB that nobody reads, and later says how many', async () => {
+  const setup = await setUpNode()
+  const { child, logs } = await run(setup, { TRIVET_LOG_LEVEL: 'debug' })
+  child.stdout.pause()
+  const url = `http://127.0.0.1:${setup.http}/v1/${'x'.repeat(12_000)}`
+  for (let round = 0; round < 40; round++)
+    await Promise.all(Array.from({ length: 50 }, async () => (await fetch(url)).text()))
+  child.stdout.resume()
+  await logs('dropped lines of standard output')
 })
