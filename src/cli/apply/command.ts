@@ -30,8 +30,8 @@ export function addApplyCommand(program: Command): void {
     .option('--allow-empty-source', 'let --prune delete all keys under the prefix')
     .option('--allow-empty-prefix', 'let --prune work on the whole store')
     .option('--check', 'write nothing, and exit with 4 if there is a difference')
-    .option('--hide-values', 'print no value of the source or the store; use it in CI')
-    .option('--yes', 'do not ask; needed without a terminal')
+    .option('--hide-values', 'print no values, even on a terminal or with --json')
+    .option('--yes', 'do not ask, and refuse deletes that it warns of')
     .summary('make the keys under a prefix equal to a directory or file')
     .description(
       'Shows the difference, asks, and writes it in one transaction of at most 1,000 keys. If somebody changes one of the keys ' +

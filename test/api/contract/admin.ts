@@ -246,6 +246,12 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect(misspelt.json['detail']).toContain('A number and a unit')
     })
 
+    test('a grant with an empty prefix is refused, because a lost value would open the whole store', async () => {
+      const stores = [{ store: 'carts', prefix: '' }]
+      const name = uniqueName('lost')
+      expectProblem(await post('/v1/tokens', { name, stores }), 400, 'invalid-request', 'stores.0.prefix')
+    })
+
     test("a rotation takes the client's secret, unless it is too short or in use", async () => {
       const name = uniqueName('turn')
       const path = `/v1/tokens/${name}/rotate`

@@ -169,7 +169,10 @@ function scriptOf({ language, text, prints, lastCommandFails }: Block): string {
   }
   if (language !== 'sh' && language !== 'bash') throw new Error(`This test cannot run "${language}"`)
   if (lastCommandFails) return text.replace(/(.+)\n$/, "if $1; then echo 'It was not refused.'; exit 1; fi\n")
-  return prints?.includes('[y/N] y') ? `{\n${text}} <<< y\n` : text
+  if (!prints?.includes('[y/N] y')) return text
+  // `apply` shows values only on a terminal, which `script` provides.
+  const onTerminal = "script --quiet --echo never --command '$&' /dev/null | tr -d '\\r'"
+  return `{\n${text.replace(/^trivet apply .*/m, onTerminal)}} <<< y\n`
 }
 
 /** Replaces the ports of `trivet dev` with those of the node. */
