@@ -72,3 +72,49 @@ it.concurrent.for([
     expect(await campaign).toMatchObject({ code: 'invalid-store' })
   },
 )
+
+it.concurrent.for(['during the outage', 'when the empty cluster is up'])(
+  'a lock() that begins %s waits for the restore, and gets a larger fencing token',
+  { timeout: 90_000 },
+  async (moment, { expect }) => {
+    await using lost = await startCluster({ nodes: 1, tokens: [token] })
+    await using empty = await startCluster({ nodes: 1, tokens: [token], seed: 2 })
+    let current: RunningCluster | undefined = lost
+    const urls: string[] = []
+    await using client = connect({
+      endpoints: lost.endpoints,
+      token: token.secret,
+      timeout: '2s',
+      fetch: async (url, init) => {
+        urls.push(url)
+        if (current === undefined) throw new TypeError('fetch failed')
+        return fetch(url.replace(lost.endpoints[0] ?? '', current.endpoints[0] ?? ''), init)
+      },
+    })
+    const store = client.store('default')
+    for (let id = 0; id < 10; id++) await store.set(`orders/${id}`, 'pear')
+    const body = await (await request(lost, '/v1/backup')).arrayBuffer()
+    const earlier = await store.lock('job')
+    await earlier.release()
+
+    current = moment === 'during the outage' ? undefined : empty
+    urls.length = 0
+    let isGranted = false
+    const acquisition = store.lock('job').finally(() => {
+      isGranted = true
+    })
+    await eventually('the first attempt', () => urls.length > 0)
+    current = empty
+    await eventually('a wait or a grant', () => isGranted || urls.some((url) => url.includes('minRevision')))
+    expect(isGranted).toBe(false)
+
+    // Further callers write nothing, because enough of them would carry the revision past the remembered one.
+    const emptyStore = empty.client().store('default')
+    const before = await emptyStore.count()
+    await expect(store.lock('other', { wait: 0 })).rejects.toMatchObject({ retryable: true })
+    expect(await emptyStore.count()).toEqual({ ...before, count: 0 })
+
+    expect((await request(empty, '/v1/restore', { method: 'POST', body })).status).toBe(200)
+    expect((await acquisition).token).toBeGreaterThan(earlier.token)
+  },
+)
