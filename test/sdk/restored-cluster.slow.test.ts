@@ -118,3 +118,16 @@ it.concurrent.for(['during the outage', 'when the empty cluster is up'])(
     expect((await acquisition).token).toBeGreaterThan(earlier.token)
   },
 )
+
+it('a restore of keys that is refused after its first page has the outcome partial', async ({ expect }) => {
+  await using cluster = await startCluster({ nodes: 1, tokens: [token] })
+  const store = cluster.client('api', { token: token.secret }).store('default')
+  const entries = Array.from({ length: 1001 }, (_, id) => [`orders/${id}`, 'pear'] as const)
+  await store.setMany(entries, { atomic: false })
+  const backup = await (await request(cluster, '/v1/backup')).blob()
+  await store.deleteRange({ all: true })
+  const restore = store.restore(backup, {
+    onProgress: (keys) => keys.length > 0 && cluster.client().revokeToken(token.name),
+  })
+  await expect(restore).rejects.toMatchObject({ code: 'unauthenticated', outcome: 'partial' })
+})

@@ -9,18 +9,18 @@ export function isTransient(error: unknown): boolean {
   return error instanceof TrivetError && (error.retryable || error.outcome === 'unknown')
 }
 
-/** The error of a call with `atomic: false` that may be half done. */
-export function halfDoneError(error: unknown, signal: AbortSignal | undefined): unknown {
+/** The error of a call of several requests that may be half done. */
+export function halfDoneError(error: unknown, signal?: AbortSignal): unknown {
   if (!(error instanceof TrivetError)) {
     // The application catches the errors of its token function by their class, and they claim no outcome.
     if (!signal?.aborted) return error
     return new TrivetError('outcome-unknown', 'The call has ended halfway: repeat it', { cause: error })
   }
-  // Programs repeat a call while its outcome is unknown, which would never end for a final refusal.
-  if (!error.retryable) return error
+  if (error.outcome !== 'none') return error
   // A copy, because other calls may have got the same error.
   const copy = new TrivetError(error.code, error.detail, error)
-  return Object.defineProperty(copy, 'outcome', { value: 'unknown' })
+  // Programs repeat a call while its outcome is unknown, which would never end for a final refusal.
+  return Object.defineProperty(copy, 'outcome', { value: error.retryable ? 'unknown' : 'partial' })
 }
 
 /**

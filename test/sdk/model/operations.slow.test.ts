@@ -226,7 +226,7 @@ it('a final refusal of a half-done call invites no retry', async () => {
   const entries = Object.entries({ first: '', ['k'.repeat(5000)]: '' })
   await expect(store.setMany(entries, { atomic: false })).rejects.toMatchObject({
     retryable: false,
-    outcome: 'none',
+    outcome: 'partial',
   })
 })
 
