@@ -49,7 +49,7 @@ export function describeBatchItems(fixture: ContractFixture): void {
         { ...increment('b'), idempotencyKey: 'b1' },
         { ...transaction(increment('b')), idempotencyKey: 'b2' },
         { ...increment('b'), batchIdempotencyKey: 'b3' },
-        { ...range('b'), start: '', end: 'j', idempotencyKey: 'b4' },
+        { ...range('b'), end: 'j', idempotencyKey: 'b4' },
       ]
       expect(await batch(items)).toEqual(alone.map((result) => ({ status: 200, ...result, replayed: true })))
     })

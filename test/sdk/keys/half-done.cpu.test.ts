@@ -23,8 +23,8 @@ it('a call with atomic: false has the outcome partial only if a key may have bee
 it.each([
   { dryRun: false, outcome: 'partial' },
   { dryRun: true, outcome: 'none' },
-])('a revert that is refused after its first page has the outcome $outcome', ({ dryRun, outcome }) =>
-  simulate({ ...single, stores: [{ name: 'kept', history: '1h' }] }, async (cluster) => {
+])('a revert that is refused after its first page has the outcome $outcome', async ({ dryRun, outcome }) => {
+  await simulate({ ...single, stores: [{ name: 'kept', history: '1h' }] }, async (cluster) => {
     const admin = cluster.client('admin')
     const { secret } = await admin.mintToken({ name: 'app', stores: ['kept'] })
     const store = cluster.client('app', { token: secret }).store('kept')
@@ -34,5 +34,5 @@ it.each([
       store.revert({ prefix: 'k/', to, dryRun, onProgress: () => admin.revokeToken('app') })
     await expect(revert()).rejects.toMatchObject({ code: 'unauthenticated', outcome })
     await expect(revert()).rejects.toMatchObject({ code: 'unauthenticated', outcome: 'none' })
-  }),
-)
+  })
+})

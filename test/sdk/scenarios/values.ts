@@ -22,6 +22,24 @@ export const valueScenarios: Scenarios = {
     assertEqual(await other.get('k'), undefined)
   },
 
+  'ifRevision: 0 lets a write pass only if its key is missing': async ({ store }) => {
+    const ifMissing = { ifRevision: 0 }
+    assertEqual((await store.delete('k', ifMissing)).deleted, false)
+    assertEqual(await store.touch('k', { ...ifMissing, ttl: '1h' }), undefined)
+    const { revision } = await store.set('k', '1', ifMissing)
+    const writes = [
+      () => store.set('k', '2', ifMissing),
+      () => store.increment('k', 1, ifMissing),
+      () => store.incrementDetailed('k', 1, ifMissing),
+      () => store.touch('k', { ...ifMissing, ttl: '1h' }),
+      () => store.delete('k', ifMissing),
+    ]
+    for (const write of writes)
+      assertEqual((await assertRefused(write(), 'condition-failed')).revision, revision)
+    // Calls that begin together travel in a batch.
+    await Promise.all(writes.map((write) => assertRefused(write(), 'condition-failed')))
+  },
+
   'the empty key is a key like any other': async ({ store, other, transaction }) => {
     const received = firstChange(store.watch({ key: '' }))
     await eventually('the write to be accepted', () => isAccepted(store.set('', 'first')))
