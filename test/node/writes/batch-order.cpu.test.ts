@@ -41,14 +41,15 @@ it('gives the writes of one key rising revisions under faults', async () => {
   })
 })
 
-it('refuses the sets of a batch while disks are full, and applies its deletes in order', async () => {
+it('refuses the sets of a batch while disks are full, and the later deletes of their keys', async () => {
   await simulate({}, async (cluster) => {
     const [endpoint = ''] = cluster.endpoints
     await send(cluster, endpoint, [set])
     for (const node of cluster.nodes) await cluster.fillDisk(node)
     const remove = { op: 'delete', store: 'default', key: 'k' }
-    expect(await send(cluster, endpoint, [remove, set, remove])).toMatchObject([
+    expect(await send(cluster, endpoint, [remove, set, remove, { ...remove, key: 'other' }])).toMatchObject([
       { deleted: true },
+      { status: 507 },
       { status: 507 },
       { deleted: false },
     ])
