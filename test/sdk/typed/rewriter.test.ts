@@ -105,6 +105,12 @@ describe.each(Object.entries(ways))('updating a JSON value that has a schema (me
       [plum, pear, apple].map((item) => ({ ...item, count: 2 })),
     ],
     [
+      'copied and changed beyond recognition',
+      (items) => items.slice(2).map((item) => ({ ...item, sku: 'fig', count: 9 })),
+      [{ ...plum, sku: 'fig', count: 9 }],
+    ],
+    ['cloned', (items) => structuredClone(items).slice(1), [pear, plum]],
+    [
       'changed beyond recognition in place',
       (items) => items.slice(2).map((item) => Object.assign(item, { sku: 'fig', count: 9 })),
       [{ ...plum, sku: 'fig', count: 9 }],
@@ -118,6 +124,46 @@ describe.each(Object.entries(ways))('updating a JSON value that has a schema (me
       expect(stored).toEqual({ items })
     },
   )
+
+  it('refuses to guess whether a new item is a removed one that has undeclared fields', async () => {
+    const replaceApple = ({ items }: z.output<typeof Cart>) => ({
+      items: items.with(0, { sku: 'fig', count: 1 }),
+    })
+    await expect(rewritten({ items: [apple, pear] }, Cart, replaceApple)).rejects.toThrow(
+      /Item 0 of an array resembles a stored item/,
+    )
+    expect(await store.getJson('k')).toEqual({ items: [apple, pear] })
+    expect(await rewritten({ items: [{ sku: 'apple', count: 1 }, pear] }, Cart, replaceApple)).toEqual({
+      items: [{ sku: 'fig', count: 1 }, pear],
+    })
+  })
+
+  it('a copy of a frozen item keeps its undeclared fields', async () => {
+    const Frozen = z.object({ items: z.array(Item.readonly()).readonly() }).readonly()
+    const stored = await rewritten({ items: [apple] }, Frozen, ({ items }) => ({
+      items: items.map((item) => ({ ...item, count: 2 })),
+    }))
+    expect(stored).toEqual({ items: [{ ...apple, count: 2 }] })
+  })
+
+  it('items whose schema renames a field can be rebuilt', async () => {
+    const Renamed = z.array(Item.transform(({ sku, count }) => ({ name: sku, count })))
+    const stored = await rewritten([{ sku: 'fig', count: 1 }], Renamed, (items) =>
+      items.map(({ count }) => ({ sku: 'kiwi', count })),
+    )
+    expect(stored).toEqual([{ sku: 'kiwi', count: 1 }])
+  })
+
+  it('refuses a new Set that the schema lets pass, and keeps one that the schema has made', async () => {
+    const Tagged = z.object({
+      tags: z.array(z.string()).transform((tags) => new Set(tags)),
+      more: z.unknown(),
+    })
+    const withMore = (more: unknown) =>
+      rewritten({ tags: ['a'], more: 1 }, Tagged, (old) => Object({ ...old, more }))
+    expect(await withMore({})).toEqual({ tags: ['a'], more: {} })
+    await expect(withMore([new Set([1])])).rejects.toThrow('has a Set')
+  })
 
   it('removes the intended array item even if the schema sorts the array when it is read', async () => {
     const sorted = z.array(z.string()).transform((tags) => tags.toSorted())
@@ -147,6 +193,23 @@ describe.each(Object.entries(ways))('updating a JSON value that has a schema (me
     await expect(refused).rejects.toThrow(SchemaError)
     expect(await store.getJson('k')).toEqual({ n: 1, more: 1 })
   })
+})
+
+it('the values that update and transact hand out are plain data afterwards', async () => {
+  const carts = store.typed(Cart)
+  await store.setJson('k', { items: [apple] })
+  const seen: object[] = []
+  const { value } = await carts.update('k', (cart) => {
+    seen.push(...present(cart).items)
+    return present(cart)
+  })
+  const copies = await client.transact(async (tx) => {
+    const { items } = present(await tx.get(carts, 'k'))
+    seen.push(...items)
+    return items.map((item) => ({ ...item }))
+  })
+  const fieldNames = [...seen, ...value.items, ...copies].map((item) => Reflect.ownKeys(item))
+  expect(fieldNames).toEqual(Array(4).fill(['sku', 'count']))
 })
 
 it("a set in a transaction drops the stored value's undeclared fields if the key was not read, or was deleted first", async () => {

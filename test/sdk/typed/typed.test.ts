@@ -145,6 +145,20 @@ it('deleteRange on a typed store needs atomic: false to delete more than 1,000 k
   expect(await jobs.deleteRange({ all: true }, { atomic: false })).toMatchObject({ deleted: 1001 })
 })
 
+it.each([true, false])(
+  'deleteRange keeps its place between two writes of a key (atomic: %s)',
+  async (atomic) => {
+    const numbers = store.typed(z.number(), { prefix: 'n/' })
+    await numbers.set('kept', 1)
+    await Promise.all([
+      numbers.set('gone', 1),
+      numbers.deleteRange({ all: true }, { atomic }),
+      numbers.set('kept', 2),
+    ])
+    expect(await all(numbers.entries())).toMatchObject([{ key: 'kept', value: 2 }])
+  },
+)
+
 it('register() on a typed store writes a JSON value with a lease, and closing the registration deletes the key', async () => {
   const services = store.typed(z.object({ port: z.number() }), { prefix: 'services/' })
   const registration = await services.register('a', { port: 80 }, { ttl: '5m' })
