@@ -95,6 +95,11 @@ export class DirectResponse {
    * revision. By default the header has the node's current revision.
    */
   revision: number | undefined = undefined
+  /**
+   * The node's revision before the request has read anything. Writes may be applied during a read, so `revision`
+   * can be later than what the response shows. Undefined if `revision` is exact.
+   */
+  startRevision: number | undefined = undefined
   /** How long each phase of the request's write took. */
   writeTiming: WriteTiming | undefined = undefined
   /** Whether the request repeated an earlier write, and so got that write's stored outcome. */
@@ -122,6 +127,7 @@ export class DirectResponse {
 
   set permit(permit: Permit | undefined) {
     this.#permit = permit
+    this.startRevision = this.#responseContext.revision
     this.#authorizationMs = this.#elapsedMs
   }
 
@@ -155,7 +161,9 @@ export class DirectResponse {
     this.revision = writeReply.revision
     this.writeTiming = writeReply.timing
     this.isReplayed = writeReply.replayed
-    return writeReply.unwrap()
+    const outcome = writeReply.unwrap()
+    this.startRevision = undefined
+    return outcome
   }
 
   /**
@@ -163,7 +171,9 @@ export class DirectResponse {
    * `Cache-Control` and its other headers to the list.
    */
   commonHeaders(): string[] {
-    const headerList = this.#responseContext.commonHeaders(this.requestId, this.message, this.revision)
+    const { revision = this.#responseContext.revision, startRevision = revision } = this
+    const headerList = this.#responseContext.commonHeaders(this.requestId, this.message, revision)
+    if (startRevision !== revision) headerList.push(headers.startRevision, String(startRevision))
     if (this.writeTiming !== undefined) headerList.push('Server-Timing', formatServerTiming(this.writeTiming))
     if (this.isReplayed) headerList.push(headers.replayed, 'true')
     if (this.permit?.mode === 'stale') headerList.push(headers.stale, 'true')

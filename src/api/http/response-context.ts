@@ -43,6 +43,10 @@ export class ResponseContext {
     return this.#nodeStatus.id
   }
 
+  get revision(): number {
+    return this.#nodeStatus.revision
+  }
+
   get isDraining(): boolean {
     return this.#isDraining
   }

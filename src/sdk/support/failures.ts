@@ -31,7 +31,7 @@ export function isMissingJwt({ code, field }: TrivetError): boolean {
   return code === 'invalid-request' && field === 'jwt'
 }
 
-/** For each error that a node has sent, the revision that the node had reached when it sent the error. */
+/** For each error that a node has sent, the revision that the node had reached when it began the request. */
 export const nodeRevisionByError = new WeakMap<TrivetError, number>()
 
 /** Marks a write that timed out in the client's own queue, which says nothing about the cluster. */
