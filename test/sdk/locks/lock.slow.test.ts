@@ -91,6 +91,21 @@ describe('a waiter for a lock', () => {
     expect(await api.keys()).toHaveLength(1)
   })
 
+  it('callers that give up read about as much in a large burst as in a small one, and one gets the lock', async () => {
+    const { store, first } = await fakeCluster(1)
+    const bytesOfEach = async (callers: number) => {
+      first.bytes = 0
+      const results = await Promise.allSettled(
+        Array.from({ length: callers }, () => store.lock(`job-${callers}`, { wait: 0, ttl: '10m' })),
+      )
+      const codes = results.flatMap((result) => (result.status === 'rejected' ? result.reason.code : []))
+      expect(codes).toEqual(Array(callers - 1).fill('condition-failed'))
+      return first.bytes / callers
+    }
+    const few = await bytesOfEach(40)
+    expect(await bytesOfEach(400)).toBeLessThan(3 * few)
+  })
+
   it('rejects a lock with an invalid name, ttl or wait before it sends anything', async () => {
     const { store, first } = await fakeCluster(1)
     for (const [name, options, field] of [
