@@ -5,8 +5,6 @@ import { World } from '../../src/testing/simulator/world.ts'
 import { VirtualClock } from '../../src/testing/virtual-time/clock.ts'
 import { Overrides } from '../../src/testing/virtual-time/overrides.ts'
 
-const limitMs = 10 * 60_000
-
 let current: World | undefined
 
 /** The virtual world of the running test, or undefined if the test runs in real time. */
@@ -20,6 +18,7 @@ export function virtualWorld(): World | undefined {
  */
 export function inVirtualTime<Args extends unknown[]>(
   test: (...args: Args) => Promise<void>,
+  limitMinutes = 10,
 ): (...args: Args) => Promise<void> {
   return (...args) =>
     new Promise((resolve, reject) => {
@@ -27,7 +26,7 @@ export function inVirtualTime<Args extends unknown[]>(
       // another promise's callback.
       setImmediate(() => {
         try {
-          resolve(run(() => test(...args)))
+          resolve(run(() => test(...args), limitMinutes))
         } catch (error) {
           reject(error)
         }
@@ -35,7 +34,7 @@ export function inVirtualTime<Args extends unknown[]>(
     })
 }
 
-function run(test: () => Promise<void>): Promise<void> {
+function run(test: () => Promise<void>, limitMinutes: number): Promise<void> {
   const world = new World(1)
   const clock = new VirtualClock(world)
   let isDone = false
@@ -52,9 +51,11 @@ function run(test: () => Promise<void>): Promise<void> {
         // Waits for pending `setImmediate` callbacks too, because a module that queues work behind one would
         // otherwise block later tests.
         const done = () => isDone && !clock.hasPendingImmediates
-        world.run({ deadline: limitMs, done, afterEvent: () => {} })
+        world.run({ deadline: limitMinutes * 60_000, done, afterEvent: () => {} })
         if (!isDone)
-          throw new Error('The test waits for something real, or for over ten minutes of virtual time.')
+          throw new Error(
+            `The test waits for something real, or for over ${limitMinutes} minutes of virtual time.`,
+          )
         return result
       },
     )

@@ -23,11 +23,13 @@ const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 250)
 
 it('no generated program fails that a release completes in two thirds of its timeout', async () => {
   const breaks: string[] = []
+  // A program may run three times for each release.
+  const limitMinutes = 3 * Object.keys(releases).length
   for (let seed = firstSeed; seed < firstSeed + seedCount; seed++) {
     await inVirtualTime(async () => {
       const found = await findBreak(today, releases, generateProgram(seed))
       if (found !== undefined) breaks.push(`seed ${seed}: ${found}`)
-    })()
+    }, limitMinutes)()
   }
   expect(breaks).toEqual([])
 })
