@@ -1,6 +1,7 @@
 // Builds the dashboard into dist/dashboard. A node serves those files under /ui.
 
-import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { randomUUID } from 'node:crypto'
+import { copyFile, mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 
@@ -10,8 +11,14 @@ const source = join(root, 'src/dashboard')
 const dist = (import.meta.main && process.argv[2]) || join(root, 'dist')
 const target = join(dist, 'dashboard')
 
-await rm(target, { recursive: true, force: true })
 await mkdir(target, { recursive: true })
+
+/** Replaces a file in one step, because a node of another test may serve it at this moment. */
+async function replaceFile(name: string, text: string): Promise<void> {
+  const partialFile = join(target, `${randomUUID()}.partial`)
+  await writeFile(partialFile, text)
+  await rename(partialFile, join(target, name))
+}
 
 /** The folders of the packages whose code is in the scripts. */
 const packages = new Set<string>()
@@ -32,7 +39,8 @@ for (const [file, input] of Object.entries({ 'app.js': 'main.tsx', 'ace.js': 'ke
       throw new Error(message)
     },
   })
-  const { output } = await bundle.write({ file: join(target, file), format: 'esm', minify: true })
+  const { output } = await bundle.generate({ file, format: 'esm', minify: true })
+  await replaceFile(file, output[0].code)
   for (const id of output[0].moduleIds) {
     const folder = /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(id)?.[0]
     if (folder !== undefined) packages.add(folder)
@@ -46,8 +54,8 @@ const sheets = [
   ...['base', 'frame', 'cluster', 'keys', 'code'].map((name) => join(source, `styles/${name}.css`)),
 ]
 const styles = await Promise.all(sheets.map((file) => readFile(file, 'utf8')))
-await writeFile(join(target, 'app.css'), styles.join('\n'))
-await copyFile(join(source, 'index.html'), join(target, 'index.html'))
+await replaceFile('app.css', styles.join('\n'))
+await replaceFile('index.html', await readFile(join(source, 'index.html'), 'utf8'))
 
 for (const folder of packages) {
   const name = folder.replace(/^.*node_modules\//, '').replace('/', '-')
