@@ -20,11 +20,9 @@ export type DurationText = NumberWithUnit | `${NumberWithUnit}${NumberWithUnit}`
 export function toMilliseconds(duration: Duration, field: string): number {
   const milliseconds = typeof duration === 'number' ? duration : (parseDuration(duration) ?? Number.NaN)
   if (!Number.isFinite(milliseconds) || milliseconds < 1) {
-    throw new TrivetError(
-      'invalid-request',
-      `${field} must be a number and a unit, such as 500ms or 5s, or milliseconds; it is ${String(duration)}`,
-      { field },
-    )
+    const form =
+      milliseconds < 1 ? 'at least 1 ms' : 'a number and a unit, such as 500ms or 5s, or milliseconds'
+    throw new TrivetError('invalid-request', `${field} must be ${form}; it is ${String(duration)}`, { field })
   }
   return milliseconds
 }
