@@ -4,7 +4,8 @@ import { diffArrays } from 'diff'
 
 type DiffType = 'same' | 'removed' | 'added'
 
-export type DiffPart = { readonly type: DiffType; readonly text: string }
+/** A part of the type `omitted` is a note that stands for unchanged text. */
+export type DiffPart = { readonly type: DiffType | 'omitted'; readonly text: string }
 
 type DiffRun = { readonly type: DiffType; readonly tokens: readonly string[] }
 
@@ -15,12 +16,38 @@ type DiffRun = { readonly type: DiffType; readonly tokens: readonly string[] }
 const maxEdits = 1000
 const maxComparisons = 50_000_000
 
+/** On each side of a change, a diff shows at most this much unchanged text. */
+const contextLines = 3
+const contextCharacters = 200
+
 export function diffTexts(before: string, after: string): readonly DiffPart[] {
   const hasLines = before.includes('\n') || after.includes('\n')
   const tokenBoundary = hasLines ? /(?<=\n)/ : /(?<=[^\p{L}\p{N}_.])|(?=[^\p{L}\p{N}_.])/u
   return diffTokens(before.split(tokenBoundary), after.split(tokenBoundary))
     .map(({ type, tokens }) => ({ type, text: tokens.join('') }))
     .filter(({ text }) => text !== '')
+}
+
+/** Shortens the unchanged parts of a diff to the context of the changes, so that no change is far out of view. */
+export function withOnlyContext(parts: readonly DiffPart[]): readonly DiffPart[] {
+  if (parts.length === 1) return parts
+  const linesOf = (text: string) => text.split(/(?<=\n)/)
+  return parts.flatMap((part, index): readonly DiffPart[] => {
+    const { type, text } = part
+    if (type !== 'same') return [part]
+    const head = index === 0 ? '' : linesOf(text.slice(0, contextCharacters)).slice(0, contextLines).join('')
+    const tail =
+      index === parts.length - 1 ? '' : linesOf(text.slice(-contextCharacters)).slice(-contextLines).join('')
+    const omittedText = text.slice(head.length, Math.max(0, text.length - tail.length))
+    const lineCount = linesOf(omittedText).length
+    if (lineCount <= contextLines && omittedText.length <= contextCharacters) return [part]
+    const note = lineCount > 1 ? `… ${lineCount} unchanged lines …\n` : ' … '
+    return [
+      { type, text: head },
+      { type: 'omitted', text: note },
+      { type, text: tail },
+    ]
+  })
 }
 
 /**

@@ -63,10 +63,13 @@ export function formatClockTime(time: number): string {
   return new Date(time).toLocaleTimeString('en-GB')
 }
 
-/** Formats an error as a sentence, and appends advice for the error codes whose message has none. */
-export function errorMessage(error: unknown): string {
+/**
+ * Formats an error as a sentence, and appends advice for the error codes whose message has none. An action that
+ * is safe to repeat needs no advice about an unknown outcome.
+ */
+export function errorMessage(error: unknown, { isSafeToRepeat = false } = {}): string {
   if (!(error instanceof TrivetError)) return messageOf(error)
-  const adviceText = adviceByCode[error.code]
+  const adviceText = isSafeToRepeat && error.outcome === 'unknown' ? undefined : adviceByCode[error.code]
   return `${error.detail.replace(/\.$/, '')}.${adviceText === undefined ? '' : ` ${adviceText}`}`
 }
 

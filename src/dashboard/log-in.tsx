@@ -1,14 +1,13 @@
 // The login form, which is shown while the tab has no valid token.
 
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { storeToken } from './token.ts'
 
 export function LogIn({
   logoutReason,
   onLogIn,
 }: {
   readonly logoutReason: string | undefined
-  readonly onLogIn: (token: string) => Promise<void>
+  readonly onLogIn: (token: string) => void
 }) {
   const [token, setToken] = useState('')
   const tokenInput = useRef<HTMLInputElement>(null)
@@ -28,9 +27,7 @@ export function LogIn({
       <form
         onSubmit={(event) => {
           event.preventDefault()
-          const enteredToken = token.trim()
-          storeToken(enteredToken)
-          void onLogIn(enteredToken)
+          onLogIn(token.trim())
         }}
       >
         <label>

@@ -24,9 +24,10 @@ type RepeatPolicy<T> = {
    *
    * - `pause`: after every pause.
    * - `writes`: after the pause, but only if the cluster's revision has changed.
+   * - `changes`: like `writes`, but also after a change that makes no revision, such as a renewal or a new store.
    * - `outage`: only after a retryable error. Even the dashboard's own writes do not repeat the query.
    */
-  readonly trigger: 'writes' | 'pause' | 'outage'
+  readonly trigger: 'writes' | 'changes' | 'pause' | 'outage'
   /**
    * The minimum pause between two runs, in milliseconds. By default the query may run again after the next
    * poll of the cluster status, which happens every second.
@@ -68,7 +69,7 @@ export function useQuery<T>(
       let value: T | undefined
       let previousRunMs = 0
       while (!signal.aborted) {
-        const { refreshCount, revision } = clusterPoller
+        const { refreshCount, revision, logPosition } = clusterPoller
         const startedAt = performance.now()
         let failure: { readonly failure: string } | undefined
         let shouldRetry = false
@@ -93,7 +94,9 @@ export function useQuery<T>(
         const isDue = () =>
           repeatPolicy !== undefined &&
           performance.now() > nextRunAt &&
-          (repeatPolicy.trigger === 'pause' || clusterPoller.revision !== revision)
+          (repeatPolicy.trigger === 'pause' ||
+            clusterPoller.revision !== revision ||
+            (repeatPolicy.trigger === 'changes' && clusterPoller.logPosition !== logPosition))
         if (clusterPoller.refreshCount !== refreshCount) continue
         await clusterPoller.waitUntil(
           () => clusterPoller.refreshCount !== refreshCount || (!document.hidden && (shouldRetry || isDue())),

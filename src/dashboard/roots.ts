@@ -29,6 +29,23 @@ export function isSameRoot(one: KeyTreeRoot, other: KeyTreeRoot): boolean {
   return one.store === other.store && one.prefix === other.prefix
 }
 
+/**
+ * The root that covers a key or prefix, preferably a writable one. Without `name`, any root of the store will
+ * do. If there is none, a page shows `noAccessText`, and never other keys instead.
+ */
+export function rootOf(
+  roots: readonly KeyTreeRoot[],
+  store: string | undefined,
+  name: string | undefined,
+): KeyTreeRoot | undefined {
+  const coveringRoots = roots.filter(
+    (root) => root.store === store && (name?.startsWith(root.prefix) ?? true),
+  )
+  return coveringRoots.find(({ mayWrite }) => mayWrite) ?? coveringRoots[0]
+}
+
+export const noAccessText = 'That store does not exist, or this token may not read those keys.'
+
 /** A string that identifies a list of roots regardless of their sizes, for use as a hook dependency. */
 export function identityOfRoots(roots: readonly KeyTreeRoot[]): string {
   return JSON.stringify(roots.map(({ store, prefix }) => [store, prefix]))
@@ -49,20 +66,23 @@ export function useDefaultRoot(roots: readonly KeyTreeRoot[]): KeyTreeRoot | und
 
 export function useRoots(): Query<readonly KeyTreeRoot[]> {
   const session = useSession()
-  return useQuery<readonly KeyTreeRoot[]>(
-    async (signal, previous) => {
+  const query = useQuery<readonly KeyTreeRoot[]>(
+    async (signal) => {
       const roots = await rootsOf(session, signal)
       // With stale reads, all stores are read-only, because the user should not edit or revert a value that
       // may be out of date.
-      if (session.usesStaleReads)
-        return roots.map((root) => ({ ...root, mayWrite: false, historyFrom: undefined }))
-      // While an editor has unsaved text, the list of stores is not updated. Otherwise the editor would
-      // close, and lose the text, if somebody dropped its store.
-      return previous !== undefined && hasUnsavedEdit() ? previous : roots
+      return session.usesStaleReads
+        ? roots.map((root) => ({ ...root, mayWrite: false, historyFrom: undefined }))
+        : roots
     },
     [session],
-    { trigger: 'pause', pauseMs: 1000 },
+    { trigger: 'changes', pauseMs: 1000 },
   )
+  // While an editor has unsaved text, the list of stores is not updated. Otherwise the editor would close, and
+  // lose the text, if somebody dropped its store.
+  const shownRoots = useRef(query.value)
+  if (!hasUnsavedEdit() || shownRoots.current === undefined) shownRoots.current = query.value
+  return { ...query, value: shownRoots.current }
 }
 
 async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<readonly KeyTreeRoot[]> {

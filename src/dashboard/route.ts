@@ -48,13 +48,15 @@ export function navigateTo(page: PageName, ...urlParts: readonly string[]): void
   location.hash = hrefOf(page, ...urlParts)
 }
 
-// Asks the user before a navigation discards an unsaved edit. The browser fires `hashchange` only after the
-// URL has changed. So this listener restores the old URL, and goes to the new URL only if the user agrees.
+// A form that waits for its write stays on the screen, and an unsaved edit stays unless the user discards it.
+// The browser fires `hashchange` only after the URL has changed, so this listener restores the old URL.
 addEventListener('hashchange', (event) => {
-  if (!hasUnsavedEdit()) return
+  // A dialog that has just closed is still in the document.
+  const isBusy = document.querySelector('form[aria-busy="true"]:not(dialog:not([open]) *)') !== null
+  if (!isBusy && !hasUnsavedEdit()) return
   event.stopImmediatePropagation()
   history.replaceState(null, '', event.oldURL)
-  runAfterDiscardingEdit(() => location.assign(event.newURL))
+  if (!isBusy) runAfterDiscardingEdit(() => location.assign(event.newURL))
 })
 
 export function useRoute(): Route {

@@ -5,7 +5,7 @@ import { grantLabel } from './key-label.ts'
 import type { KeyTreeRoot } from './roots.ts'
 import { navigateTo, type PageName } from './route.ts'
 
-/** Selecting an entry opens `page` with that store and prefix. `chosenRoot` must be one of `roots`. */
+/** Selecting an entry opens `page` with that store and prefix. `chosenRoot` is one of `roots`, if any. */
 export function StoreSelect({
   page,
   roots,
@@ -14,17 +14,17 @@ export function StoreSelect({
 }: {
   readonly page: PageName
   readonly roots: readonly KeyTreeRoot[]
-  readonly chosenRoot: KeyTreeRoot
+  readonly chosenRoot: KeyTreeRoot | undefined
   readonly showsSizes?: boolean
 }) {
   return (
     <label>
       Store
       <select
-        value={roots.indexOf(chosenRoot)}
+        value={chosenRoot === undefined ? -1 : roots.indexOf(chosenRoot)}
         onChange={({ currentTarget }) => {
-          const selectedRoot = roots[Number(currentTarget.value)] ?? chosenRoot
-          navigateTo(page, selectedRoot.store, selectedRoot.prefix)
+          const selectedRoot = roots[Number(currentTarget.value)]
+          if (selectedRoot !== undefined) navigateTo(page, selectedRoot.store, selectedRoot.prefix)
         }}
       >
         {roots.map((candidateRoot, index) => (

@@ -2,7 +2,7 @@
 
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { diffTexts } from '../../src/dashboard/difference.ts'
+import { diffTexts, withOnlyContext } from '../../src/dashboard/difference.ts'
 
 it('the diff compares single-line texts by word, and multi-line texts by line', () => {
   expect(diffTexts('{"items":3,"owner":"ann"}', '{"items":14,"owner":"ann"}')).toEqual([
@@ -42,4 +42,19 @@ it('a diff with too many edits is shown as one replacement', () => {
     'added',
     'same',
   ])
+})
+
+it('a diff shortens long unchanged parts to their context, and says how many lines it leaves out', () => {
+  const shown = (before: string, after: string) =>
+    withOnlyContext(diffTexts(before, after))
+      .map(({ text }) => text)
+      .join('')
+  const between = (lineCount: number) => '=\n'.repeat(lineCount)
+  expect(shown(`a\n${between(9)}b`, `A\n${between(9)}B`)).toBe(`a\nA\n${between(9)}bB`)
+  expect(shown(`a\n${between(10)}b`, `A\n${between(10)}B`)).toBe(
+    `a\nA\n${between(3)}… 4 unchanged lines …\n${between(3)}bB`,
+  )
+  expect(shown(`${'= '.repeat(200)}a`, `${'= '.repeat(200)}A`)).toBe(`${'= '.repeat(200)}aA`)
+  expect(shown(`${'= '.repeat(201)}a`, `${'= '.repeat(201)}A`)).toBe(` … ${'= '.repeat(100)}aA`)
+  expect(shown(between(50), between(50))).toBe(between(50))
 })

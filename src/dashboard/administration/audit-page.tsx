@@ -27,15 +27,19 @@ export function AuditPage({
 }) {
   const { client, clusterPoller } = useSession()
   const { value: page, failure } = useQuery(
-    (signal) =>
-      client.audit({
-        action: auditActions.find((knownAction) => knownAction === action),
+    async (signal) => {
+      const knownAction = auditActions.find((name) => name === action)
+      if (action !== '' && knownAction === undefined)
+        throw new Error(`There is no action ${action}: choose one from the list.`)
+      return client.audit({
+        action: knownAction,
         by: by || undefined,
         store: store || undefined,
         before: Number(before) || undefined,
         limit: pageSize,
         signal,
-      }),
+      })
+    },
     [client],
   )
   const [byText, setByText] = useState(by)

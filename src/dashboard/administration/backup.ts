@@ -4,13 +4,14 @@
 import { TrivetError } from '../../sdk/index.ts'
 import { baseUrl } from '../route.ts'
 import { saveFile } from '../save-file.ts'
+import type { Session } from '../session.ts'
 
 /**
  * Downloads a backup and saves it. `onProgress` gets the number of bytes so far. Rejects if the node refuses
  * the request, or if the stream is interrupted.
  */
 export async function downloadBackup(
-  token: string,
+  { token, fetch }: Session,
   onProgress: (downloadedBytes: number) => void,
   signal: AbortSignal,
 ): Promise<void> {
@@ -37,6 +38,7 @@ export async function downloadBackup(
     // blobs on disk.
     file = await new Response(response.body.pipeThrough(byteCounter)).blob()
   } catch (cause) {
+    signal.throwIfAborted()
     throw new TrivetError('deadline-exceeded', 'The download was interrupted and was not saved. Try again', {
       cause,
     })

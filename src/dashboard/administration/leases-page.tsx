@@ -6,18 +6,17 @@ import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { formatCount, formatNumber } from '../format.ts'
+import { keyLabel } from '../key-label.ts'
 import { RemainingTtl } from '../keys/remaining-ttl.tsx'
 import { PageHeader } from '../page-header.tsx'
 import { PagedTable } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
 
-const maxShownKeys = 10
-
 export function LeasesPage() {
   const { client } = useSession()
   const { value: leases, failure } = useQuery((signal) => client.leases({ signal }), [client], {
-    trigger: 'pause',
+    trigger: 'changes',
     pauseMs: 2000,
   })
   const [inspectedLease, setInspectedLease] = useState<LeaseDescription>()
@@ -64,6 +63,9 @@ export function LeasesPage() {
           close={() => setInspectedLease(undefined)}
           onSubmit={() => client.revokeLease(inspectedLease.lease)}
         >
+          <p>
+            Its id is <code>{inspectedLease.lease}</code>.
+          </p>
           <LeasedKeys id={inspectedLease.lease} />
         </Confirmation>
       )}
@@ -79,13 +81,14 @@ function LeasedKeys({ id }: { readonly id: string }) {
     trigger: 'outage',
   })
   if (leaseDetails === undefined) return <p class="quiet">{failure ?? 'Loading…'}</p>
-  const shownKeys = leaseDetails.keys.slice(0, maxShownKeys)
+  const shownKeys = leaseDetails.keys
   return (
     <>
-      <ul>
+      {/* A long list scrolls, so it must be focusable by keyboard. */}
+      <ul class="leased-keys" aria-label="Keys" tabIndex={shownKeys.length > 5 ? 0 : undefined}>
         {shownKeys.map(({ store, key }) => (
           <li key={`${store} ${key}`}>
-            <code>{key}</code> in {store}
+            <code>{keyLabel(key)}</code> in {store}
           </li>
         ))}
         {leaseDetails.keyCount > shownKeys.length && (
@@ -93,8 +96,8 @@ function LeasedKeys({ id }: { readonly id: string }) {
         )}
       </ul>
       <p>
-        Revoking it deletes {formatCount(leaseDetails.keyCount, 'key')} at once. Its owner notices at the next
-        renewal.
+        Revoking it deletes {formatCount(leaseDetails.keyCount, 'key')} at once, and any that are added before
+        you confirm. Its owner notices at the next renewal.
       </p>
     </>
   )

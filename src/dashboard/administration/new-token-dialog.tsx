@@ -9,9 +9,7 @@ import { DurationField, Field } from '../field.tsx'
 import { grantLabel } from '../key-label.ts'
 import { isSameRoot, type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
-
-/** The new secret of a token. The page shows it once, and it cannot be retrieved later. */
-export type NewSecret = { readonly name: string; readonly secret: string; readonly note?: string }
+import { issueSecret } from './new-secrets.tsx'
 
 type TokenKind = 'service' | 'monitor' | 'backup' | 'admin'
 
@@ -22,14 +20,9 @@ const kindNames: Readonly<Record<TokenKind, string>> = {
   admin: 'Everything',
 }
 
-export function NewTokenDialog({
-  onCreated,
-  close,
-}: {
-  readonly onCreated: (secret: NewSecret) => void
-  readonly close: () => void
-}) {
-  const { client, me } = useSession()
+export function NewTokenDialog({ close }: { readonly close: () => void }) {
+  const session = useSession()
+  const { client, me } = session
   const [name, setName] = useState('')
   const [kind, setKind] = useState<TokenKind>('service')
   const { value: roots = [], failure } = useRoots()
@@ -54,14 +47,12 @@ export function NewTokenDialog({
       title="New token"
       close={close}
       submitLabel="Create"
-      onSubmit={async () => {
-        const { secret } = await client.mintToken({
-          name,
-          ttl: ttl === '' ? undefined : ttl,
-          ...buildPrincipal(),
+      onSubmit={() =>
+        issueSecret(session, name, async (secret) => {
+          await client.mintToken({ name, secret, ttl: ttl === '' ? undefined : ttl, ...buildPrincipal() })
+          return { secret }
         })
-        onCreated({ name, secret })
-      }}
+      }
     >
       <Field label="Name" value={name} setValue={setName} required placeholder="checkout" />
       {me.principal.type === 'admin' && (
@@ -88,7 +79,8 @@ export function NewTokenDialog({
           <label class="check">
             <input
               type="checkbox"
-              checked={mayWrite}
+              checked={mayWrite && root?.mayWrite !== false}
+              disabled={root?.mayWrite === false}
               onChange={({ currentTarget }) => setMayWrite(currentTarget.checked)}
             />
             Allow writes

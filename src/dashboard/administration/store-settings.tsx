@@ -5,6 +5,7 @@ import type { SettingsDescription } from '../../protocol/settings.ts'
 import { formatSize, parseSize } from '../../protocol/size.ts'
 import type { StoreDescription, StoreSettings } from '../../sdk/index.ts'
 import { Confirmation } from '../confirmation.tsx'
+import { requireUnchanged } from '../dialog.tsx'
 import { DurationField, Field } from '../field.tsx'
 import { useSession } from '../session.ts'
 
@@ -98,6 +99,11 @@ export function SettingsDialog({
     (name) => draft[name] !== initialDraft[name],
   )
   const save = async (): Promise<void> => {
+    const currentDraft = draftOf((await client.stores()).find(({ name }) => name === store.name) ?? store)
+    requireUnchanged('a setting that you have edited', {
+      shown: editedSettingNames.map((name) => initialDraft[name]),
+      current: editedSettingNames.map((name) => currentDraft[name]),
+    })
     const settings = settingsOf(draft)
     await client.updateStore(
       store.name,

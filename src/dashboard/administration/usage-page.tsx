@@ -8,7 +8,7 @@ import { formatBytes, formatCount, formatNumber } from '../format.ts'
 import { keyLabel, plainTokenName } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
-import { type KeyTreeRoot, useDefaultRoot, useRoots } from '../roots.ts'
+import { type KeyTreeRoot, noAccessText, rootOf, useDefaultRoot, useRoots } from '../roots.ts'
 import { hrefOf } from '../route.ts'
 import { useSession } from '../session.ts'
 import { StoreSelect } from '../store-select.tsx'
@@ -33,15 +33,13 @@ export function UsagePage({ urlParts }: { readonly urlParts: readonly string[] }
   )
 }
 
-function SizesSection({ urlParts: [store, requestedPrefix = ''] }: { readonly urlParts: readonly string[] }) {
-  const { value: roots = [], failure } = useRoots()
-  const requestedRoot = roots.find(
-    (candidateRoot) => candidateRoot.store === store && requestedPrefix.startsWith(candidateRoot.prefix),
-  )
-  const largestRoot = useDefaultRoot(roots)
-  const root = requestedRoot ?? largestRoot
-  if (root === undefined) return <Failure reason={failure} />
-  const prefix = requestedRoot === undefined ? root.prefix : requestedPrefix
+function SizesSection({ urlParts: [store, requestedPrefix] }: { readonly urlParts: readonly string[] }) {
+  const { value: roots, failure } = useRoots()
+  const largestRoot = useDefaultRoot(roots ?? [])
+  if (roots === undefined) return <Failure reason={failure} />
+  const root = store === undefined ? largestRoot : rootOf(roots, store, requestedPrefix)
+  if (root === undefined) return <p class="card empty">{noAccessText}</p>
+  const prefix = requestedPrefix ?? root.prefix
   const parentPrefix = root.prefix + prefix.slice(root.prefix.length, -1).replace(/[^/:]*$/, '')
   return (
     <section class="card">
@@ -77,7 +75,8 @@ function PrefixSizes({ store, prefix }: Pick<KeyTreeRoot, 'store' | 'prefix'>) {
     <>
       <p class="quiet">
         {formatCount(keyCount.count, 'key')} with {formatBytes(keyCount.bytes)} of keys and values, at
-        revision {formatNumber(keyCount.revision)}.
+        revision {formatNumber(keyCount.revision)}. Counting reads every key, which shows as your token's load
+        for a minute.
       </p>
       <Table
         narrowLayout="scrolling"
@@ -118,7 +117,7 @@ function ShareBar({ share }: { readonly share: number }) {
 }
 
 function TokenLoadSection() {
-  const { client } = useSession()
+  const { client, me } = useSession()
   const { value: clusterUsage, failure } = useQuery(
     (signal) => client.usage({ limit: maxRows, signal }),
     [client],
@@ -147,7 +146,12 @@ function TokenLoadSection() {
         columns={[
           {
             title: 'Token',
-            renderCell: ({ token }) => <span title={token}>{keyLabel(plainTokenName(token))}</span>,
+            renderCell: ({ token }) => (
+              <>
+                <span title={token}>{keyLabel(plainTokenName(token))}</span>{' '}
+                {token === me.principal.name && <small>yours</small>}
+              </>
+            ),
           },
           { title: 'Reads/s', isNumber: true, renderCell: ({ perSecond }) => formatRate(perSecond.reads) },
           { title: 'Writes/s', isNumber: true, renderCell: ({ perSecond }) => formatRate(perSecond.writes) },

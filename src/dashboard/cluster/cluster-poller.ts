@@ -59,6 +59,14 @@ export class ClusterPoller {
     return this.cluster?.revision
   }
 
+  /**
+   * Unlike the revision, this text changes with every entry of the log. It also changes with the leader, so that
+   * a page notices an outage.
+   */
+  get logPosition(): string {
+    return `${this.cluster?.leader} ${this.cluster?.members.find(({ self }) => self)?.lastApplied}`
+  }
+
   /** The cluster's health. Undefined before the first sample. */
   get health(): Health | undefined {
     if (this.unreachableSince !== undefined) return unknownHealth

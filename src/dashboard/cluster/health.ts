@@ -1,7 +1,7 @@
 // Summarizes the cluster's health: whether it serves clients, and how many more voters may fail.
 
 import { applicationFindings, type LastMinute } from '../../protocol/application-findings.ts'
-import type { ClusterDescription } from '../../sdk/index.ts'
+import type { ClusterDescription, MemberDescription } from '../../sdk/index.ts'
 import { formatCount } from '../format.ts'
 import { isUnreachable } from './events.ts'
 
@@ -27,13 +27,21 @@ export function mayBeIsolated({ members }: ClusterDescription): boolean {
   return voters.filter(isUnreachable).length > voters.length / 2
 }
 
+/** How many of the voters can vote now, and how many of those may fail. The latter is negative without a quorum. */
+export function faultToleranceOf(voters: readonly MemberDescription[]): {
+  readonly availableVoterCount: number
+  readonly toleratedFailures: number
+} {
+  const availableVoterCount = voters.filter(
+    (voter) => !isUnreachable(voter) && voter.admitted !== false,
+  ).length
+  return { availableVoterCount, toleratedFailures: availableVoterCount - (Math.floor(voters.length / 2) + 1) }
+}
+
 export function healthOf(cluster: ClusterDescription, lastMinute?: LastMinute): Health {
   const { members, leader, findings = [] } = cluster
   const voters = members.filter(({ voter }) => voter)
-  const availableVoterCount = voters.filter(
-    (member) => !isUnreachable(member) && member.admitted !== false,
-  ).length
-  const toleratedFailures = availableVoterCount - (Math.floor(voters.length / 2) + 1)
+  const { availableVoterCount, toleratedFailures } = faultToleranceOf(voters)
   const voterStateText = voters.some(({ admitted }) => admitted === false)
     ? 'may vote'
     : availableVoterCount === 1

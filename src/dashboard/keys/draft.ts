@@ -1,7 +1,10 @@
 // Converts between a stored text and the editor's text, so that saving changes only what was edited.
 
 import { messageOf } from '../../protocol/errors.ts'
+import type { Entry } from '../../sdk/index.ts'
 import { diffTokens } from '../difference.ts'
+import { formatBytes } from '../format.ts'
+import { textOf } from './content.ts'
 import { compactJson, prettyPrintJson } from './json-layout.ts'
 
 export type Draft = {
@@ -29,6 +32,11 @@ export function draftOf(storedText: string, contentType: string): Draft {
     isJson,
     toStoredText: (editedText) => restoreLineEnds(storedText, editedText),
   }
+}
+
+/** For a value that is not text, the draft only describes the value. */
+export function draftOfEntry({ value, contentType }: Entry): Draft {
+  return draftOf(textOf(value) ?? `(${formatBytes(value.length)} of ${contentType})`, contentType)
 }
 
 /** The JSON syntax error of a text, or undefined if it is valid JSON. */

@@ -4,12 +4,13 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { useQuery } from '../query.ts'
-import { type KeyTreeRoot, useDefaultRoot, useRoots } from '../roots.ts'
+import { type KeyTreeRoot, noAccessText, rootOf, useDefaultRoot, useRoots } from '../roots.ts'
 import { hrefOf, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { FolderPanel } from './folder-panel.tsx'
 import { KeyPanel } from './key-panel.tsx'
 import { type KeySelection, KeyTree } from './key-tree.ts'
+import { folderDelimiters } from './level.ts'
 import { NewKey } from './new-key.tsx'
 import { SearchResults } from './search-results.tsx'
 import { StaleReadOffer, StaleReads } from './stale-reads.tsx'
@@ -71,13 +72,15 @@ function selectionOf(
   roots: readonly KeyTreeRoot[],
   [store, name, view]: readonly string[],
 ): KeySelection | undefined {
-  const matchingRoots = roots.filter(
-    (candidateRoot) => candidateRoot.store === store && (name?.startsWith(candidateRoot.prefix) ?? true),
-  )
-  const root = matchingRoots.find(({ mayWrite }) => mayWrite) ?? matchingRoots[0]
+  const root = rootOf(roots, store, name)
   if (root === undefined) return undefined
   if (name === undefined) return { root, prefix: root.prefix }
   return view === undefined ? { root, prefix: root.prefix, key: name } : { root, prefix: name }
+}
+
+/** The selected folder, or the folder of the selected key. */
+function folderOf({ prefix, key = prefix }: KeySelection): string {
+  return key.slice(0, Math.max(prefix.length, ...folderDelimiters.map((mark) => key.lastIndexOf(mark) + 1)))
 }
 
 function navigateToSelection({ root, prefix, key }: KeySelection): void {
@@ -108,12 +111,12 @@ function KeyBrowser({
   useEffect(() => tree.setRoots(roots), [tree, roots])
   const name = selected?.key ?? selected?.prefix
   useEffect(() => selected && tree.reveal(selected.root, name ?? ''), [tree, selected?.root.store, name])
-  const repeatPolicy = { trigger: 'writes', pauseMs: 1000, countKeysRead: (keys: number) => keys } as const
-  const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], repeatPolicy)
-  const countQuery = useQuery((signal) => tree.recount(signal), [tree], repeatPolicy)
+  const pauses = { pauseMs: 1000, countKeysRead: (keys: number) => keys }
+  const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], { trigger: 'changes', ...pauses })
+  const countQuery = useQuery((signal) => tree.recount(signal), [tree], { trigger: 'writes', ...pauses })
   const writableRoots = roots.filter(({ mayWrite }) => mayWrite)
   const newKeyLocation = selected?.root.mayWrite
-    ? selected
+    ? { root: selected.root, prefix: folderOf(selected) }
     : writableRoots.map((root) => ({ root, prefix: root.prefix }))[0]
   const isCreating = urlParts[2] === 'new' && selected?.root.mayWrite === true
   const detailPanel = useRef<HTMLDivElement>(null)
@@ -125,13 +128,7 @@ function KeyBrowser({
     }
   }, [isCreating])
   const renderDetailPanel = () => {
-    if (selected === undefined) {
-      return (
-        <p class="empty">
-          The link leads to a store that does not exist, or to keys that this token may not read.
-        </p>
-      )
-    }
+    if (selected === undefined) return <p class="empty">{noAccessText}</p>
     if (isCreating)
       return (
         <NewKey

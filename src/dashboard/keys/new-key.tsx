@@ -50,6 +50,11 @@ export function NewKey({
     keyInput.current?.setSelectionRange(key.length, key.length)
   }, [])
 
+  const chooseType = (newType: ValueType): void => {
+    // The file input is empty whenever it appears.
+    if (newType !== type) setFile(undefined)
+    setType(newType)
+  }
   const save = async (): Promise<void> => {
     setState('saving')
     setFailure(undefined)
@@ -85,6 +90,7 @@ export function NewKey({
   return (
     <form
       class="editor"
+      aria-busy={state === 'saving'}
       onSubmit={(event) => {
         event.preventDefault()
         void save()
@@ -111,7 +117,7 @@ export function NewKey({
         </label>
       )}
       <Field label="Key" value={key} setValue={setKey} inputRef={keyInput} required />
-      <ChoiceButtons label="Type" optionLabels={typeNames} selected={type} onSelect={setType} />
+      <ChoiceButtons label="Type" optionLabels={typeNames} selected={type} onSelect={chooseType} />
       {type === 'file' ? (
         <label>
           File
@@ -126,7 +132,7 @@ export function NewKey({
         <button type="submit" class="main" disabled={state !== 'editing'}>
           Create
         </button>
-        <button type="button" onClick={close}>
+        <button type="button" disabled={state !== 'editing'} onClick={close}>
           Cancel
         </button>
       </p>

@@ -1,4 +1,5 @@
-// The dashboard in a real browser against real nodes. Each step continues where the previous one has ended.
+// The dashboard in a real browser against real nodes.
+// In the first group, each step continues where the previous one has ended.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
@@ -7,12 +8,27 @@ import { accessSteps } from './dashboard/access.ts'
 import { clusterSteps } from './dashboard/cluster.ts'
 import { historySteps } from './dashboard/history.ts'
 import { keySteps } from './dashboard/keys.ts'
-import { asked, complaints, open, origin, page, start, stop, token } from './dashboard/session.ts'
-
-beforeAll(start)
-afterAll(stop)
+import { logoutByMessageTest, secretTests } from './dashboard/secrets.ts'
+import {
+  asked,
+  complaints,
+  open,
+  openSharedPage,
+  origin,
+  page,
+  secretsSetup,
+  start,
+  stop,
+  token,
+} from './dashboard/session.ts'
 
 describe('the dashboard', () => {
+  beforeAll(async () => {
+    await start()
+    await openSharedPage()
+  })
+  afterAll(stop)
+
   it('the dashboard logs in from a login link, and removes the token from the URL', async () => {
     await page.getByRole('heading', { name: 'Healthy' }).waitFor()
     expect(await page.getByRole('row').count()).toBe(4)
@@ -82,4 +98,13 @@ describe('the dashboard', () => {
     const expected = /status of (401|412|503)|status of 504 .*\/v1\/usage|status of 404 .*\/stores\/brief\//
     expect(complaints.filter((text) => !expected.test(text))).toEqual([])
   })
+})
+
+describe("the dashboard's secrets, over plain HTTP", () => {
+  beforeAll(start)
+  afterAll(stop)
+
+  secretTests(secretsSetup())
+  const blockStorage = `Object.defineProperty(window, 'localStorage', { get() { throw new DOMException('', 'SecurityError') } })`
+  logoutByMessageTest(secretsSetup(blockStorage))
 })

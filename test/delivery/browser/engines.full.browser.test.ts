@@ -1,14 +1,17 @@
 // Tests the SDK and the dashboard where the engines of browsers differ. WebKitGTK stands in for Safari.
 
 import { beforeAll, describe } from 'vitest'
+import { blockedStorageTest, secretTests } from './dashboard/secrets.ts'
 import { focusTests, reloadTests, walkTests } from './engines/dashboard.ts'
 import { fileTests } from './engines/files.ts'
 import { scenarioTests, sdkTests } from './engines/sdk.ts'
-import { start } from './engines/session.ts'
+import { follower, newTab, start, token } from './engines/session.ts'
 
 beforeAll(async () => {
   await import('../../../scripts/build-dashboard.ts')
 })
+
+const secretsSetup = { newTab, nodeUrl: () => follower, adminToken: token }
 
 describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
   beforeAll(() => start(engine))
@@ -21,4 +24,14 @@ describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
   describe('a node', reloadTests)
   describe('the focus', focusTests)
   describe("a key's panel", fileTests)
+  describe.each([
+    ['over HTTP', {}],
+    ['over HTTPS', { protocol: 'https' }],
+    ['under a sub-path', { subPath: '/kv' }],
+  ] as const)('secrets %s', (_, proxy) => secretTests({ ...secretsSetup, proxy }))
+})
+
+describe.each(['Firefox', 'Chromium'] as const)('in %s with blocked storage', (engine) => {
+  beforeAll(() => start(engine, { blocksStorage: true }))
+  blockedStorageTest({ ...secretsSetup, proxy: {} })
 })

@@ -1,11 +1,12 @@
 // The dialog that restores an earlier version of one key, after a confirmation.
 
-import { type HistoryChange, type Store, TrivetError, type Version } from '../../../sdk/index.ts'
+import type { HistoryChange, Store, Version } from '../../../sdk/index.ts'
 import { clusterTime } from '../../clock.ts'
 import { Confirmation } from '../../confirmation.tsx'
 import { formatNumber } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
 import { useSession } from '../../session.ts'
+import { explainConflict } from '../conflict.tsx'
 
 type ChangeId = Pick<HistoryChange, 'key' | 'revision'>
 
@@ -79,13 +80,7 @@ async function restoreVersion(
   const expiry =
     expires === undefined ? { ttl: 'none' } : expires.getTime() > clusterTime() ? { expires } : {}
   const condition = currentRevision === undefined ? { ifAbsent: true } : { ifRevision: currentRevision }
-  try {
-    await store.set(change.key, value, { contentType, ...expiry, ...condition })
-  } catch (cause) {
-    if (!(cause instanceof TrivetError) || cause.code !== 'condition-failed') throw cause
-    throw new Error(
-      'Nothing was restored, because the key has changed meanwhile. Check its current value first.',
-      { cause },
-    )
-  }
+  await store
+    .set(change.key, value, { contentType, ...expiry, ...condition })
+    .catch(explainConflict('restored'))
 }

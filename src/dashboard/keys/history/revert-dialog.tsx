@@ -8,6 +8,13 @@ import { UndoDialog } from './undo-dialog.tsx'
 
 export type RevertFields = { readonly prefix: string; readonly to: string; readonly by: string }
 
+/** Accepts a revision or a local time as the dashboard shows them, because users paste them from the history. */
+function pointOf(text: string): string {
+  if (/^\d{1,3}(,\d{3})+$/.test(text)) return text.replaceAll(',', '')
+  const time = new Date(text.replace(' ', 'T'))
+  return /^\d{4}-/.test(text) && time.toLocaleString('sv') === text ? time.toISOString() : text
+}
+
 export function RevertDialog({
   store,
   initialFields,
@@ -21,8 +28,6 @@ export function RevertDialog({
   const [prefix, setPrefix] = useState(initialFields.prefix)
   const [to, setTo] = useState(initialFields.to)
   const [by, setBy] = useState(initialFields.by)
-  // Removes thousands separators, because the user may paste a revision as the dashboard shows it.
-  const targetPoint = to.trim().replace(/^\d{1,3}(,\d{3})+$/, (digits) => digits.replaceAll(',', ''))
   const selection = { prefix, all: prefix === '', ...(by.trim() !== '' && { by: by.trim() }) }
   return (
     <UndoDialog<RevertResult>
@@ -32,7 +37,7 @@ export function RevertDialog({
       run={(options, plan) =>
         client
           .store(store)
-          .revert({ ...options, ...selection, to: plan?.to ?? targetPoint, asOf: plan?.asOf })
+          .revert({ ...options, ...selection, to: plan?.to ?? pointOf(to.trim()), asOf: plan?.asOf })
       }
       describeNextStep={({ asOf }) =>
         `To undo this revert, revert the changes by ${me.principal.name} to revision ${asOf}.`
@@ -44,7 +49,7 @@ export function RevertDialog({
         value={to}
         setValue={setTo}
         required
-        placeholder="4711, 30m or 2027-01-31T12:00:00Z"
+        placeholder="4711, 30m or 2027-01-31 12:00:00"
       />
       <Field
         label="Only changes by the token"

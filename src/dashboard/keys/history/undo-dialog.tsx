@@ -2,7 +2,7 @@
 // run, and then the progress and result of the writes.
 
 import type { ComponentChildren } from 'preact'
-import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import {
   earlierChangesDescription,
   type KeyAction,
@@ -11,6 +11,7 @@ import {
 } from '../../../protocol/undo.ts'
 import type { UndoCounts, UndoOptions } from '../../../sdk/model/undo-types.ts'
 import { writtenKeyCountOf, zeroUndoCounts } from '../../../sdk/undo/counts.ts'
+import { Dialog } from '../../dialog.tsx'
 import { Failure } from '../../failure.tsx'
 import { errorMessage, formatCount } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
@@ -46,16 +47,13 @@ export function UndoDialog<Result extends UndoCounts>({
 }: Props<Result>) {
   const { clusterPoller } = useSession()
   const dialog = useRef<HTMLDialogElement>(null)
-  const aborter = useMemo(() => new AbortController(), [])
+  const aborter = useRef<AbortController>(undefined)
   const [includeExpired, setIncludeExpired] = useState(false)
   const [plan, setPlan] = useState<Result>()
   const [report, setReport] = useState<UndoReport>()
   const [state, setState] = useState<'idle' | 'busy' | 'done'>('idle')
   const [failure, setFailure] = useState<string>()
-  useEffect(() => {
-    dialog.current?.showModal()
-    return () => aborter.abort()
-  }, [aborter])
+  useEffect(() => () => aborter.current?.abort(), [])
   const closeButton = useRef<HTMLButtonElement>(null)
   // A run disables the control that had the focus. Afterwards Cancel or Close gets the focus, and not the submit
   // button, because a second Enter would then execute a plan that the user has not read.
@@ -66,12 +64,19 @@ export function UndoDialog<Result extends UndoCounts>({
     onProgress([], zeroUndoCounts)
     setState('busy')
     setFailure(undefined)
+    aborter.current = new AbortController()
+    const { signal } = aborter.current
     try {
-      const result = await run({ dryRun: isDryRun, includeExpired, signal: aborter.signal, onProgress }, plan)
+      const result = await run({ dryRun: isDryRun, includeExpired, signal, onProgress }, plan)
       if (isDryRun) setPlan(result)
       setState(isDryRun ? 'idle' : 'done')
     } catch (error) {
-      setFailure(`${errorMessage(error)}${isDryRun ? '' : ' It is safe to try again.'}`)
+      const cause = signal.aborted ? 'Stopped.' : errorMessage(error, { isSafeToRepeat: true })
+      setFailure(
+        isDryRun
+          ? cause
+          : `${cause} More keys may have been written than are listed. It is safe to try again.`,
+      )
       if (isDryRun) setReport(undefined)
       setState('idle')
     }
@@ -79,47 +84,49 @@ export function UndoDialog<Result extends UndoCounts>({
   }
   const plannedWriteCount = plan && writtenKeyCountOf(plan)
   return (
-    <dialog ref={dialog} class="undo" onClose={close} aria-label={title}>
-      <form
-        class="editor"
+    <Dialog dialogRef={dialog} title={title} isBusy={state === 'busy'} onSubmit={submit} close={close}>
+      <fieldset
+        class="undo-fields"
+        disabled={state !== 'idle'}
         onInput={() => {
           setPlan(undefined)
           setReport(undefined)
         }}
-        onSubmit={(event) => {
-          event.preventDefault()
-          void submit()
-        }}
       >
-        <h2>{title}</h2>
-        <fieldset disabled={state !== 'idle'}>
-          {children}
-          <Checkbox
-            label="Also bring back expired values"
-            value={includeExpired}
-            setValue={setIncludeExpired}
-          />
-        </fieldset>
-        {report !== undefined && <ReportView report={report} isBusy={state === 'busy'} />}
-        {state === 'busy' && report?.isDryRun === false && (
-          <progress max={plannedWriteCount ?? 1} value={writtenKeyCountOf(report.counts)} />
-        )}
-        {plan !== undefined && report?.isDryRun === false && <p class="quiet">{describeNextStep?.(plan)}</p>}
-        <Failure reason={failure} />
-        <p class="buttons">
-          <button type="button" ref={closeButton} onClick={() => dialog.current?.close()}>
-            {{ idle: 'Cancel', busy: 'Stop', done: 'Close' }[state]}
+        {children}
+        <Checkbox
+          label="Also bring back expired values"
+          value={includeExpired}
+          setValue={setIncludeExpired}
+        />
+      </fieldset>
+      {report !== undefined && <ReportView report={report} isBusy={state === 'busy'} />}
+      {state === 'busy' && report?.isDryRun === false && (
+        <progress
+          class="undo-progress"
+          max={plannedWriteCount ?? 1}
+          value={writtenKeyCountOf(report.counts)}
+        />
+      )}
+      {plan !== undefined && report?.isDryRun === false && <p class="quiet">{describeNextStep?.(plan)}</p>}
+      <Failure reason={failure} />
+      <p class="buttons">
+        <button
+          type="button"
+          ref={closeButton}
+          onClick={() => (state === 'busy' ? aborter.current?.abort() : dialog.current?.close())}
+        >
+          {{ idle: 'Cancel', busy: 'Stop', done: 'Close' }[state]}
+        </button>
+        {state !== 'done' && (
+          <button type="submit" class="main" disabled={state === 'busy' || plannedWriteCount === 0}>
+            {plannedWriteCount === undefined
+              ? 'Show plan'
+              : `${submitLabel} ${formatCount(plannedWriteCount, 'key')}`}
           </button>
-          {state !== 'done' && (
-            <button type="submit" class="main" disabled={state === 'busy' || plannedWriteCount === 0}>
-              {plannedWriteCount === undefined
-                ? 'Show plan'
-                : `${submitLabel} ${formatCount(plannedWriteCount, 'key')}`}
-            </button>
-          )}
-        </p>
-      </form>
-    </dialog>
+        )}
+      </p>
+    </Dialog>
   )
 }
 

@@ -1,25 +1,13 @@
 // Steps of the dashboard's browser test: proxies, restricted tokens and accessibility.
 
-import { once } from 'node:events'
-import { createServer, request as httpRequest } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { eventually } from '../../../../src/testing/eventually.ts'
+import { startProxy } from './proxy.ts'
 import { checkAccessibility, client, open, origin, page, paste, token, waitUntilHealthy } from './session.ts'
 
 export function accessSteps(): void {
   it('the dashboard works under the sub-path of a reverse proxy', async () => {
-    const proxy = createServer((request, response) => {
-      const { url = '', method, headers } = request
-      if (!url.startsWith('/kv/')) return void response.writeHead(404).end()
-      const forwarded = httpRequest(origin + url.slice(3), { method, headers, agent: false }, (upstream) =>
-        upstream.pipe(response.writeHead(upstream.statusCode ?? 502, upstream.headers)),
-      )
-      request.pipe(forwarded).on('error', () => response.destroy())
-    }).listen(0, '127.0.0.1')
-    onTestFinished(() => proxy.close().closeAllConnections())
-    await once(proxy, 'listening')
-    const base = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/kv`
+    const { url: base } = await startProxy(origin, { subPath: '/kv' })
     const proxied = await open(token, base)
     await proxied.getByRole('link', { name: 'Stores' }).click()
     await proxied.getByRole('button', { name: 'Back up' }).click()
@@ -78,8 +66,11 @@ export function accessSteps(): void {
     await waitUntilHealthy(editing)
     await editing.goto(`${origin}/ui#/keys/brief//new`)
     await paste('ten minutes of typing', editing)
+    const listWithoutStore = editing.waitForResponse(
+      async (response) => response.url().endsWith('/v1/stores') && !(await response.text()).includes('brief'),
+    )
     await admin.dropStore('brief')
-    for (const _ of [1, 2]) await editing.waitForResponse(/\/v1\/stores$/)
+    await listWithoutStore
     await admin.revokeToken('second-admin')
     await editing.getByText('Your edit is not saved').waitFor()
     await editing.getByText('ten minutes of typing').waitFor()
@@ -134,7 +125,7 @@ export function accessSteps(): void {
       Stores: () => page.getByRole('rowheader', { name: 'shop' }),
       Tokens: () => page.getByRole('rowheader', { name: 'cleanup' }),
       Members: () => page.getByRole('rowheader', { name: 'n1' }),
-      Usage: () => page.getByRole('rowheader', { name: 'admin', exact: true }),
+      Usage: () => page.getByRole('rowheader', { name: 'admin yours' }),
       Audit: () => page.getByRole('cell', { name: 'store-create' }).first(),
     }
     const links = page.getByRole('navigation').getByRole('link')

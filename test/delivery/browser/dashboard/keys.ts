@@ -54,11 +54,8 @@ export function keySteps(): void {
     await using other = await client()
     await page.getByRole('link', { name: 'Watch' }).click()
     await page.getByText('No changes yet').waitFor()
-    // Writes until a change appears, which shows that the watch has begun.
-    await eventually(async () => {
-      await other.store('default').set('mark', '<img src=x onerror=alert(1)>')
-      expect(await page.getByRole('link', { name: 'mark' }).count()).toBeGreaterThan(0)
-    })
+    await other.store('default').set('mark', '<img src=x onerror=alert(1)>')
+    await page.getByRole('link', { name: 'mark' }).waitFor()
     await other.store('default').setJson('cart/7', { items: 9 })
     const change = page.getByRole('listitem').filter({ hasText: 'cart/7' }).first()
     await eventually(async () => expect(await change.locator('del').allTextContents()).toEqual(['4']))
@@ -205,7 +202,7 @@ export function keySteps(): void {
     const second = await first.context().newPage()
     await second.goto(`${origin}/ui#/keys/default/cart%2F/`)
     await second.getByRole('row', { name: '7 {"items":9}' }).waitFor()
-    expect(await first.context().storageState()).toEqual({ cookies: [], origins: [] })
+    expect(JSON.stringify(await first.context().storageState())).not.toContain(token)
     await second.getByRole('button', { name: 'Log out' }).click()
     await first.getByText('You have logged out in another tab').waitFor()
     expect(await first.evaluate('JSON.stringify(sessionStorage)')).not.toContain(token)

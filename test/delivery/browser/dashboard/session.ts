@@ -2,10 +2,11 @@
 
 import { createHash } from 'node:crypto'
 import axe from 'axe-core'
-import { type Browser, chromium, type Page } from 'playwright-core'
-import { expect } from 'vitest'
+import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
+import { expect, onTestFinished } from 'vitest'
 import { connect } from '../../../../src/sdk/index.ts'
 import { type RestCluster, startRestCluster } from '../../../support/rest-cluster.ts'
+import type { Setup } from './secrets.ts'
 
 /** The Chromium executable. The default is the path of Debian's package. */
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
@@ -23,6 +24,9 @@ export const bootstrapRecord = {
     },
   ],
 } as const
+
+/** A name for 127.0.0.1 that browsers do not trust like loopback, so that they treat it as plain HTTP. */
+const insecureHost = 'trivet.test'
 
 export const size = { width: 1280, height: 900 }
 
@@ -44,8 +48,12 @@ export async function start(): Promise<void> {
   const leader = await nodes.cluster.leader()
   const follower = nodes.cluster.ids.findIndex((id) => id !== leader)
   origin = nodes.apis[follower]?.address.url ?? ''
-  const args = ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost']
+  const rules = `MAP ${insecureHost} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost`
+  const args = ['--no-sandbox', `--host-resolver-rules=${rules}`]
   browser = await chromium.launch({ executablePath, args })
+}
+
+export async function openSharedPage(): Promise<void> {
   page = await open(token)
 }
 
@@ -56,7 +64,11 @@ export async function stop(): Promise<void> {
 
 /** Opens the dashboard in a new browser context, so that it shares no login with other pages. */
 export async function open(secret: string, at = origin): Promise<Page> {
-  const context = await browser.newContext({ viewport: size, permissions: ['clipboard-read'] })
+  const context = await browser.newContext({
+    viewport: size,
+    permissions: ['clipboard-read'],
+    timezoneId: 'Asia/Tokyo',
+  })
   context.setDefaultTimeout(15_000)
   context.on('request', (request) => asked.push({ url: request.url(), from: at }))
   context.on('console', (message) => complaints.push(`${message.text()} ${message.location().url}`))
@@ -64,6 +76,40 @@ export async function open(secret: string, at = origin): Promise<Page> {
   const opened = await context.newPage()
   await opened.goto(`${at}/ui#token=${secret}`)
   return opened
+}
+
+/** Like `open`, for a page such as `keys/default`, which closes at the end of the test. */
+export async function openRoute(route: string, secret = token): Promise<Page> {
+  const opened = await open(secret)
+  onTestFinished(() => opened.context().close())
+  await opened.getByRole('navigation').waitFor()
+  await opened.goto(`${origin}/ui#/${route}`)
+  return opened
+}
+
+/** Delays the page's requests for these URLs until the returned function is called. */
+export async function holdRequests(of: Page, urls: string): Promise<() => void> {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  await of.route(urls, (route) => promise.then(() => route.continue()))
+  return resolve
+}
+
+/** Lets the tests of secrets run over plain HTTP. `initScript` runs in each page before the dashboard. */
+export function secretsSetup(initScript = ''): Setup {
+  let context: BrowserContext | undefined
+  const newTab: Setup['newTab'] = async () => {
+    context ??= await browser.newContext({ viewport: size })
+    const tab = await context.newPage()
+    onTestFinished(() => tab.close())
+    await tab.addInitScript(initScript)
+    return {
+      goto: (url) => tab.goto(url),
+      back: () => tab.goBack(),
+      reload: () => tab.reload(),
+      evaluate: (expression) => tab.evaluate(expression),
+    }
+  }
+  return { newTab, nodeUrl: () => origin, adminToken: token, proxy: { host: insecureHost } }
 }
 
 /** Replaces the text in the editor, as pasting does. */

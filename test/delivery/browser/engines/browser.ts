@@ -22,6 +22,9 @@ export type Browser = AsyncDisposable & {
   readonly downloads: string
 }
 
+/** `blocksStorage` blocks cookies and site data, as a user can in the settings. WebKit ignores it. */
+export type BrowserOptions = { readonly blocksStorage?: boolean }
+
 /** These turn off what Firefox fetches by itself, beyond what geckodriver turns off. */
 const quietFirefox = {
   'app.normandy.enabled': false,
@@ -51,12 +54,12 @@ const chromiumFlags = [
 ]
 
 /** WebKit's MiniBrowser crashes in about one of a hundred starts, before any page. Its driver then waits for ever. */
-export function startBrowser(engine: Engine): Promise<Browser> {
-  if (engine !== 'WebKit') return startOnce(engine, 90_000)
-  return startOnce(engine, 15_000).catch(() => startOnce(engine, 60_000))
+export function startBrowser(engine: Engine, options: BrowserOptions = {}): Promise<Browser> {
+  if (engine !== 'WebKit') return startOnce(engine, options, 90_000)
+  return startOnce(engine, options, 15_000).catch(() => startOnce(engine, options, 60_000))
 }
 
-async function startOnce(engine: Engine, timeoutMs: number): Promise<Browser> {
+async function startOnce(engine: Engine, options: BrowserOptions, timeoutMs: number): Promise<Browser> {
   await using stack = new AsyncDisposableStack()
   const home = await mkdtemp(join(tmpdir(), 'home-'))
   const downloads = join(home, 'downloads')
@@ -78,14 +81,14 @@ async function startOnce(engine: Engine, timeoutMs: number): Promise<Browser> {
     ...(engine === 'WebKit' && { DISPLAY: await startDisplay(stack) }),
   }
   const port = await freePorts(2)
-  const { program, flags, capabilities } = driverOf(engine, { downloads, sparePort: port + 1 })
+  const { program, flags, capabilities } = driverOf(engine, { ...options, downloads, sparePort: port + 1 })
   await launch(stack, program, [`--port=${port}`, ...flags], { env, stdio: 'ignore' })
   const url = `http://127.0.0.1:${port}`
   await eventually(async () => void (await (await fetch(`${url}/status`)).text()))
   const session = new Builder()
     .disableEnvironmentOverrides()
     .usingServer(url)
-    .withCapabilities({ ...capabilities, proxy: await startRefusingProxy(stack) })
+    .withCapabilities({ ...capabilities, acceptInsecureCerts: true, proxy: await startRefusingProxy(stack) })
     .build()
   const driver = await raceWithAbort(Promise.resolve(session), AbortSignal.timeout(timeoutMs))
   stack.defer(() => driver.quit())
@@ -94,11 +97,18 @@ async function startOnce(engine: Engine, timeoutMs: number): Promise<Browser> {
   return { driver, downloads, [Symbol.asyncDispose]: () => started.disposeAsync() }
 }
 
-function driverOf(engine: Engine, { downloads, sparePort }: { downloads: string; sparePort: number }) {
+function driverOf(
+  engine: Engine,
+  { downloads, sparePort, blocksStorage = false }: BrowserOptions & { downloads: string; sparePort: number },
+) {
   switch (engine) {
     case 'Chromium': {
       const binary = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
-      const options = { binary, args: chromiumFlags, prefs: { 'download.default_directory': downloads } }
+      const prefs = {
+        'download.default_directory': downloads,
+        ...(blocksStorage && { 'profile.default_content_setting_values.cookies': 2 }),
+      }
+      const options = { binary, args: chromiumFlags, prefs }
       const capabilities = { browserName: 'chrome', 'goog:chromeOptions': options }
       return { program: 'chromedriver', flags: [], capabilities }
     }
@@ -108,6 +118,7 @@ function driverOf(engine: Engine, { downloads, sparePort }: { downloads: string;
         'browser.download.folderList': 2,
         'browser.download.dir': downloads,
         'browser.download.alwaysOpenPanel': false,
+        ...(blocksStorage && { 'network.cookie.cookieBehavior': 2 }),
       }
       const capabilities = { browserName: 'firefox', 'moz:firefoxOptions': { args: ['-headless'], prefs } }
       return { program: 'geckodriver', flags: [`--websocket-port=${sparePort}`], capabilities }

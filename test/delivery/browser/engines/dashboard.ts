@@ -95,12 +95,9 @@ export function walkTests(): void {
 
   it('shows a change on the Watch page', async () => {
     await goTo('watch', 'shop')
-    await shows('Key prefix')
-    // The page does not tell when its watch has begun.
-    await eventually(async () => {
-      await admin.store('shop').increment('visits')
-      expect(await inPage('() => document.body.innerText')).toContain('visits')
-    })
+    await shows('Watching,')
+    await admin.store('shop').increment('visits')
+    await shows('visits')
   })
 
   it('saves all of a JSON text whose string has 1.5 million escapes', async () => {

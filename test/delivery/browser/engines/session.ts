@@ -1,15 +1,16 @@
 // The cluster, the site and the browser that the tests of one engine share, and what a user does in a page.
 
 import { By, type WebDriver, type WebElement } from 'selenium-webdriver'
-import { expect } from 'vitest'
+import { expect, onTestFinished } from 'vitest'
 import { keyLabel } from '../../../../src/dashboard/key-label.ts'
 import { type Client, connect } from '../../../../src/sdk/index.ts'
 import { hashSecret } from '../../../../src/service/tokens.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { TestIssuer } from '../../../support/jwt-issuer.ts'
 import { startRestCluster } from '../../../support/rest-cluster.ts'
+import type { Tab } from '../dashboard/secrets.ts'
 import { type Site, startSite } from '../site.ts'
-import { type Engine, startBrowser } from './browser.ts'
+import { type BrowserOptions, type Engine, startBrowser } from './browser.ts'
 
 export const token = 'the-secret-of-the-admin-0123456789'
 /** This token may only read the store `files`. */
@@ -26,7 +27,7 @@ export let endpoints: readonly string[]
 export let follower: string
 
 /** Resolves with the function that stops everything. */
-export async function start(engine: Engine): Promise<() => Promise<void>> {
+export async function start(engine: Engine, options?: BrowserOptions): Promise<() => Promise<void>> {
   await using stack = new AsyncDisposableStack()
   site = stack.use(await startSite())
   issuer = stack.use(await TestIssuer.start())
@@ -56,7 +57,7 @@ export async function start(engine: Engine): Promise<() => Promise<void>> {
   follower = endpoints[nodes.cluster.ids.findIndex((id) => id !== leader)] ?? ''
   admin = stack.use(connect({ endpoints, token, timeout: '15s' }))
   await admin.createStore({ name: 'files', maxValueBytes: maxFileBytes, history: '1h' })
-  const browser = stack.use(await startBrowser(engine))
+  const browser = stack.use(await startBrowser(engine, options))
   driver = browser.driver
   downloads = browser.downloads
   await resize(1280)
@@ -79,6 +80,24 @@ export async function inPage<Result>(code: string, ...args: readonly unknown[]):
   )
   if (failure !== undefined) throw new Error(failure)
   return result
+}
+
+/** Opens a tab until the end of the test. WebDriver has one current tab, so each action first selects this one. */
+export async function newTab(): Promise<Tab> {
+  const previousHandle = await driver.getWindowHandle()
+  await driver.switchTo().newWindow('tab')
+  const handle = await driver.getWindowHandle()
+  const inTab = <Result>(action: () => Promise<Result>) => driver.switchTo().window(handle).then(action)
+  onTestFinished(async () => {
+    await inTab(() => driver.close())
+    await driver.switchTo().window(previousHandle)
+  })
+  return {
+    goto: (url) => inTab(() => driver.get(url)),
+    back: () => inTab(() => driver.navigate().back()),
+    reload: () => inTab(() => driver.navigate().refresh()),
+    evaluate: (expression) => inTab(() => driver.executeScript(`return ${expression}`)),
+  }
 }
 
 export async function resize(width: number): Promise<void> {

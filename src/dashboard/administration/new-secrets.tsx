@@ -1,0 +1,100 @@
+// Makes the new secrets of tokens, and shows each until Done or Log out. They belong to the tab and not to a
+// page or a session, because no navigation, reload or refused token may lose the only copy.
+
+import { useEffect, useRef } from 'preact/hooks'
+import { TrivetError } from '../../sdk/index.ts'
+import { generateSecret } from '../../sdk/rest/administration.ts'
+import { CopyableText } from '../commands.tsx'
+import { acceptsSecret, type Session } from '../session.ts'
+import { type NewSecret, tabLogin, updateTabLogin, useTabLogin } from '../tab-login.ts'
+
+type IssuedSecret = Pick<NewSecret, 'secret' | 'note'>
+
+/**
+ * Makes a secret for the token `name`, and lets `send` give it to the cluster. The tab has the secret before
+ * the cluster does, so a lost response loses nothing. If the token is the tab's own, the tab goes on with the
+ * new secret.
+ */
+export async function issueSecret(
+  session: Session,
+  name: string,
+  send: (secret: string) => Promise<IssuedSecret>,
+): Promise<void> {
+  const secret = generateSecret()
+  const isLoggedOut = () => tabLogin().mark !== session.logoutMark
+  const show = (newSecret: NewSecret) =>
+    isLoggedOut() || updateTabLogin({ newSecrets: [newSecret, ...newSecretsExcept(secret)] })
+  show({ name, secret, isConfirmed: false })
+  const issued = await send(secret).catch(async (error: unknown): Promise<IssuedSecret> => {
+    if (!(error instanceof TrivetError) || error.outcome === 'none') forgetNewSecret(secret)
+    // A retry cannot settle the rotation of the tab's own token, because the old secret may have ended.
+    else if (await acceptsSecret(session, secret)) return { secret }
+    throw error
+  })
+  show({ name, ...issued, isConfirmed: true })
+  if (name === session.me.principal.name && !isLoggedOut()) updateTabLogin({ token: issued.secret })
+}
+
+function newSecretsExcept(secret: string): readonly NewSecret[] {
+  return tabLogin().newSecrets.filter((newSecret) => newSecret.secret !== secret)
+}
+
+function forgetNewSecret(secret: string): void {
+  updateTabLogin({ newSecrets: newSecretsExcept(secret) })
+}
+
+export function NewSecrets() {
+  const { newSecrets } = useTabLogin()
+  const section = useRef<HTMLElement>(null)
+  const [newest] = newSecrets
+  // The focus goes to the first button, which copies the newest secret.
+  useEffect(() => section.current?.querySelector('button')?.focus(), [newest?.secret, newest?.isConfirmed])
+  if (newest === undefined) return null
+  return (
+    <section ref={section} class="secrets" aria-label="New secrets">
+      {newSecrets.map((newSecret, index) => (
+        <SecretCard
+          key={newSecret.secret}
+          newSecret={newSecret}
+          isReplaced={newSecrets
+            .slice(0, index)
+            .some(({ name, isConfirmed }) => isConfirmed && name === newSecret.name)}
+        />
+      ))}
+    </section>
+  )
+}
+
+function SecretCard({
+  newSecret: { name, secret, isConfirmed, note },
+  isReplaced,
+}: {
+  readonly newSecret: NewSecret
+  readonly isReplaced: boolean
+}) {
+  const close = (): void => {
+    forgetNewSecret(secret)
+    const nextControl = document.getElementById('new-token') ?? document.getElementById('page')
+    nextControl?.focus()
+  }
+  return (
+    <div class="secret card" role="alert">
+      <h2>
+        {isReplaced ? 'An earlier' : isConfirmed ? 'The' : 'The unconfirmed'} secret of {name}
+      </h2>
+      {isReplaced ? (
+        <p class="warning">A newer secret has replaced it.</p>
+      ) : isConfirmed ? (
+        <p>Copy it now: only this tab has it, until you choose Done or log out. {note}</p>
+      ) : (
+        <p class="warning">
+          The cluster has not confirmed the request, which may still take effect. Copy the secret, and try it.
+        </p>
+      )}
+      <CopyableText text={secret} />
+      <button type="button" onClick={close}>
+        Done
+      </button>
+    </div>
+  )
+}

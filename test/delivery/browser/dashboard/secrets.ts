@@ -1,0 +1,230 @@
+// Tests that a new secret stays until Done or Log out, that no tab can make a call after Log out, and that no
+// secret enters a URL. They act through scripts in the page, so that Playwright and WebDriver can both run them.
+
+import { randomUUID } from 'node:crypto'
+import { expect, it, onTestFinished } from 'vitest'
+import { type Client, connect } from '../../../../src/sdk/index.ts'
+import { eventually } from '../../../../src/testing/eventually.ts'
+import { type ProxyOptions, startProxy } from './proxy.ts'
+
+export type Tab = {
+  goto(url: string): Promise<unknown>
+  back(): Promise<unknown>
+  reload(): Promise<unknown>
+  evaluate<Result>(expression: string): Promise<Result>
+}
+
+export type Setup = {
+  /** Opens an empty tab, which closes at the end of the test. The tabs of one test share their storage. */
+  readonly newTab: () => Promise<Tab>
+  readonly nodeUrl: () => string
+  readonly adminToken: string
+  readonly proxy: ProxyOptions
+}
+
+function shows(tab: Tab, text: string): Promise<void> {
+  return eventually(async () => expect(await tab.evaluate('document.body.innerText')).toContain(text), {
+    seconds: 20,
+  })
+}
+
+function elementAt(xpath: string): string {
+  return `document.evaluate(${JSON.stringify(xpath)}, document).iterateNext()`
+}
+
+/** Runs `action` on `found`, which is the element that the XPath selects, as soon as that exists. */
+function act(tab: Tab, xpath: string, action: string): Promise<void> {
+  return eventually(async () => void (await tab.evaluate(`((found) => ${action})(${elementAt(xpath)})`)), {
+    seconds: 20,
+  })
+}
+
+function waitFor(tab: Tab, xpath: string): Promise<void> {
+  return act(tab, xpath, 'found.id')
+}
+
+function press(tab: Tab, label: string, within = ''): Promise<void> {
+  return act(tab, `${within}//*[self::button or self::a][not(@disabled)][.="${label}"]`, 'found.click()')
+}
+
+function fill(tab: Tab, label: string, text: string): Promise<void> {
+  const action = `(found.value = ${JSON.stringify(text)}, found.dispatchEvent(new Event('input', { bubbles: true })))`
+  return act(tab, `//label[starts-with(., "${label}")]/input`, action)
+}
+
+function shownSecrets(tab: Tab): Promise<readonly string[]> {
+  return tab.evaluate(`[...document.querySelectorAll('.secret code')].map((code) => code.textContent)`)
+}
+
+function showsLoginForm(tab: Tab): Promise<void> {
+  return waitFor(tab, '//input[@type="password"]')
+}
+
+/** Starts a proxy, and logs in with a new admin token in a first tab. */
+async function begin({ newTab, nodeUrl, adminToken, proxy: proxyOptions }: Setup) {
+  const clientOf = (token: string): Client => {
+    const client = connect({ endpoints: [nodeUrl()], token, timeout: '15s' })
+    onTestFinished(() => client.close())
+    return client
+  }
+  const admin = clientOf(adminToken)
+  const name = `operator-${randomUUID().slice(0, 8)}`
+  const { secret } = await admin.mintToken({ name, admin: true })
+  onTestFinished(() => admin.revokeToken(name))
+  const proxy = await startProxy(nodeUrl(), proxyOptions)
+  const openTab = async (route: string, { usesForm }: { readonly usesForm: boolean }): Promise<Tab> => {
+    const tab = await newTab()
+    await tab.goto(`${proxy.url}/ui#/${route}`)
+    if (usesForm) {
+      await fill(tab, 'Token', secret)
+      await press(tab, 'Log in')
+    }
+    await shows(tab, 'Log out')
+    return tab
+  }
+  const tab = await openTab('tokens', { usesForm: true })
+  return {
+    admin,
+    name,
+    secret,
+    proxy,
+    tab,
+    /** Under a sub-path, the tabs do not share their token. */
+    openSecondTab: (route: string) => openTab(route, { usesForm: proxyOptions.subPath !== undefined }),
+    tokenNameOf: async (ofSecret = '') => (await clientOf(ofSecret).me()).principal.name,
+    async rotateOwnToken(): Promise<void> {
+      await press(tab, 'Rotate', `//tr[th[contains(., "${name}")]]`)
+      await fill(tab, 'The old secret stays valid for', '')
+      await press(tab, 'Rotate secret')
+    },
+    async createToken(newName: string): Promise<void> {
+      await press(tab, 'New token')
+      await fill(tab, 'Name', newName)
+      await press(tab, 'Cluster status')
+      await press(tab, 'Create')
+    },
+  }
+}
+
+export function secretTests(setup: Setup): void {
+  it.each(['arrives', 'is lost'])(
+    'the tab goes on with the new secret of its own token, without an overlap, if the response %s',
+    async (response) => {
+      const { name, secret, proxy, tab, tokenNameOf, rotateOwnToken } = await begin(setup)
+      if (response === 'is lost') proxy.fault = { type: 'drop-response', path: /rotate/ }
+      await rotateOwnToken()
+      await shows(tab, `The secret of ${name}`)
+      const [newSecret] = await shownSecrets(tab)
+      await expect(tokenNameOf(secret)).rejects.toMatchObject({ code: 'unauthenticated' })
+      expect(await tokenNameOf(newSecret)).toBe(name)
+      await press(tab, 'Stores')
+      await shows(tab, 'Default TTL')
+      expect(await shownSecrets(tab)).toEqual([newSecret])
+      expect(proxy.requests.join()).not.toContain('trv_')
+    },
+  )
+
+  it('a new secret outlasts a reload that comes before the response, and the end of the session', async () => {
+    const { name, secret, proxy, tab, tokenNameOf, rotateOwnToken } = await begin(setup)
+    proxy.fault = { type: 'hold-response', path: /rotate/ }
+    await rotateOwnToken()
+    await eventually(() => expect(tokenNameOf(secret)).rejects.toThrow())
+    await tab.reload()
+    await showsLoginForm(tab)
+    expect(await tokenNameOf((await shownSecrets(tab))[0])).toBe(name)
+  })
+
+  it('new secrets outlast another page, a reload and a further secret, until Done or Log out', async () => {
+    const { name, tab, createToken, tokenNameOf } = await begin(setup)
+    await createToken(`${name}-1`)
+    await shows(tab, `The secret of ${name}-1`)
+    const [first] = await shownSecrets(tab)
+    await press(tab, 'Stores')
+    await shows(tab, 'Default TTL')
+    await tab.reload()
+    await press(tab, 'Tokens')
+    await createToken(`${name}-2`)
+    await shows(tab, `The secret of ${name}-2`)
+    // A refused request leaves no secret behind.
+    await createToken(`${name}-2`)
+    await shows(tab, 'already exists')
+    await press(tab, 'Cancel')
+    expect(await Promise.all((await shownSecrets(tab)).map(tokenNameOf))).toEqual([`${name}-2`, `${name}-1`])
+    await press(tab, 'Done')
+    expect(await shownSecrets(tab)).toEqual([first])
+    await press(tab, 'Log out')
+    await showsLoginForm(tab)
+    expect(await shownSecrets(tab)).toEqual([])
+    expect(await tab.evaluate('JSON.stringify([localStorage, sessionStorage])')).not.toContain('trv_')
+  })
+
+  it('Log out reaches a tab that shows another page, and takes its new secret', async () => {
+    const { name, proxy, tab, openSecondTab, createToken } = await begin(setup)
+    await createToken(`${name}-1`)
+    await shows(tab, `The secret of ${name}-1`)
+    const second = await openSecondTab('cluster')
+    expect(await tab.evaluate('JSON.stringify(localStorage)')).not.toContain('trv_')
+    await tab.goto(`${proxy.url}/ui/icon.svg`)
+    await press(second, 'Log out')
+    await showsLoginForm(second)
+    await tab.back()
+    await showsLoginForm(tab)
+    expect(await shownSecrets(tab)).toEqual([])
+    expect(await tab.evaluate('JSON.stringify(sessionStorage)')).not.toContain('trv_')
+  })
+
+  it('after Log out, a tab with an unsaved edit keeps the edit, and sends nothing', async () => {
+    const { admin, name, proxy, tab, openSecondTab } = await begin(setup)
+    const store = admin.store('default')
+    await store.set(name, 'text')
+    const second = await openSecondTab(`keys/default/${name}`)
+    await press(second, 'Edit')
+    await fill(second, 'New TTL', '1h')
+    await press(tab, 'Log out')
+    await shows(second, 'Your edit is not saved')
+    const requestCount = proxy.requests.length
+    await press(second, 'Save')
+    await waitFor(second, '//form/p[@role="alert"][.="You have logged out."]')
+    expect(proxy.requests.slice(requestCount).filter((request) => !request.startsWith('GET'))).toEqual([])
+    expect((await store.getEntry(name))?.expires).toBeUndefined()
+    await press(second, 'Log in again')
+    await press(second, 'Discard')
+    await showsLoginForm(second)
+  })
+
+  it('"Open at" links to the same page in a new tab, without the secret', async () => {
+    const { proxy, tab } = await begin(setup)
+    await waitFor(tab, '//*[contains(@class, "health-badge")]')
+    proxy.fault = { type: 'refuse', path: /v1/ }
+    const xpath = '//*[@class="banner"]/*[starts-with(., "Open at")]'
+    await waitFor(tab, xpath)
+    const link = await tab.evaluate(`[${elementAt(xpath)}.href, ${elementAt(xpath)}.target]`)
+    expect(link).toEqual([expect.stringMatching(/^http:\/\/[^/]+\/ui#\/tokens$/), '_blank'])
+  })
+}
+
+/** For a browser that blocks `localStorage`. */
+export function blockedStorageTest(setup: Setup): void {
+  it('without localStorage, the user can log in and out', async () => {
+    const { tab } = await begin(setup)
+    await expect(tab.evaluate('localStorage.length')).rejects.toThrow()
+    await shows(tab, 'New token')
+    await press(tab, 'Log out')
+    await showsLoginForm(tab)
+  })
+}
+
+/** For a browser that blocks `localStorage`, but lets its tabs send messages to each other. */
+export function logoutByMessageTest(setup: Setup): void {
+  it('without localStorage, Log out reaches a running and an absent tab', async () => {
+    const { proxy, tab, openSecondTab } = await begin(setup)
+    const running = await openSecondTab('stores')
+    const absent = await openSecondTab('stores')
+    await absent.goto(`${proxy.url}/ui/icon.svg`)
+    await press(tab, 'Log out')
+    await showsLoginForm(tab)
+    await shows(running, 'You have logged out in another tab')
+    await absent.back()
+    await showsLoginForm(absent)
+  })
+}
