@@ -39,7 +39,13 @@ for (const [file, input] of Object.entries({ 'app.js': 'main.tsx', 'ace.js': 'ke
       throw new Error(message)
     },
   })
-  const { output } = await bundle.generate({ file, format: 'esm', minify: true })
+  // Annotations such as `@__PURE__` are for other bundlers, and a browser ignores them.
+  const { output } = await bundle.generate({
+    file,
+    format: 'esm',
+    minify: true,
+    comments: { annotation: false },
+  })
   await replaceFile(file, output[0].code)
   for (const id of output[0].moduleIds) {
     const folder = /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(id)?.[0]
@@ -54,7 +60,8 @@ const sheets = [
   ...['base', 'frame', 'cluster', 'keys', 'code'].map((name) => join(source, `styles/${name}.css`)),
 ]
 const styles = await Promise.all(sheets.map((file) => readFile(file, 'utf8')))
-await replaceFile('app.css', styles.join('\n'))
+const commentOrIndentation = /\/\*.*?\*\/|^ +/gms
+await replaceFile('app.css', styles.join('\n').replace(commentOrIndentation, ''))
 await replaceFile('index.html', await readFile(join(source, 'index.html'), 'utf8'))
 
 for (const folder of packages) {
