@@ -73,7 +73,11 @@ const pageFields = {
 }
 
 export const RestoredKeys = Type.Object(
-  { ...pageFields, cursor: optionalString('For the next request of a dry run, if the store has a quota') },
+  {
+    ...pageFields,
+    asOf: Type.Optional(revisionField('In a dry run: pass that of the first response to the real run')),
+    cursor: optionalString('For the next request of a dry run, if the store has a quota'),
+  },
   { title: 'RestoredKeys', description: 'What happened to each key' },
 )
 

@@ -65,6 +65,7 @@ export type {
 export type {
   BackupSource,
   RestoreOptions,
+  RestoreResult,
   RevertOptions,
   RevertResult,
   UndoCounts,

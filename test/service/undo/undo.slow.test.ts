@@ -424,7 +424,13 @@ describe('a partial restore', () => {
     )
     await setAll('abz', 'new')
     const plan = await store.restore(backup, { dryRun: true })
-    expect(plan).toEqual({ ...noChanges, created: 2, overwritten: 1, unchanged: 1, skipped: { expired: 1 } })
+    expect(plan).toMatchObject({
+      ...noChanges,
+      created: 2,
+      overwritten: 1,
+      unchanged: 1,
+      skipped: { expired: 1 },
+    })
     expect(await store.restore(backup, { ifAbsent: true })).toMatchObject({
       created: 2,
       skipped: { exists: 1 },
@@ -436,6 +442,30 @@ describe('a partial restore', () => {
       overwritten: 1,
       unchanged: 3,
     })
+  })
+
+  it('a partial restore with the asOf of its dry run skips the keys that were written since', async () => {
+    const backup = Buffer.concat(await framesOf([...'abcd'].map((key) => [key, 'old'] as const)))
+    await setAll('ab', 'seen')
+    const { revision } = await store.set('c', 'old')
+    const { asOf } = await store.restore(backup, { dryRun: true })
+    expect(asOf).toBe(revision)
+    await setAll('bcd', 'later')
+    expect(await store.restore(backup, { asOf })).toEqual({
+      ...noChanges,
+      overwritten: 1,
+      skipped: { changed: 3 },
+    })
+    expect(await texts()).toEqual({ a: 'old', b: 'later', c: 'later', d: 'later' })
+    await expect(store.restore(backup, { asOf: revision + 100 })).rejects.toMatchObject({ field: 'asOf' })
+  })
+
+  it('a partial restore overwrites nothing if the node of its dry run has named no revision', async () => {
+    const backup = Buffer.concat(await framesOf([['a', 'old']]))
+    await store.set('a', 'new')
+    const fetch = async () => Response.json({ keys: [], unchanged: 0 })
+    const { asOf } = await clientOf(token, { fetch }).store(store.name).restore(backup, { dryRun: true })
+    expect(await store.restore(backup, { asOf })).toEqual({ ...noChanges, skipped: { changed: 1 } })
   })
 
   it("a partial restore splits its requests to fit the node's limits, and makes one audit entry", async () => {

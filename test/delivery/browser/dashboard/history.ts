@@ -5,6 +5,8 @@ import { connect } from '../../../../src/sdk/index.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { checkAccessibility, client, dialogButton, open, origin, page, paste, token } from './session.ts'
 
+const backupFile = `${import.meta.dirname}/../../../compatibility/fixtures/0.1.0.backup`
+
 export function historySteps(): void {
   it('the Usage page shows the size of each prefix and the load of each token, and the Audit page shows who deleted a prefix', async () => {
     await using sdk = await client()
@@ -110,9 +112,7 @@ export function historySteps(): void {
     await using other = await client()
     await page.getByRole('button', { name: 'Restore from backup' }).click()
     const dialog = page.getByRole('dialog')
-    await dialog
-      .getByLabel('Backup file')
-      .setInputFiles(`${import.meta.dirname}/../../../compatibility/fixtures/0.1.0.backup`)
+    await dialog.getByLabel('Backup file').setInputFiles(backupFile)
     await dialog.getByLabel('Store in the backup').fill('carts')
     await dialog.getByRole('button', { name: 'Show plan' }).click()
     await dialog.getByRole('button', { name: 'Restore 3 keys' }).waitFor()
@@ -124,6 +124,24 @@ export function historySteps(): void {
       Uint8Array.of(0, 255, 10),
       undefined,
     ])
+  })
+
+  it('a restore from a backup skips a key that another client has written since the plan', async () => {
+    await using other = await client()
+    const store = other.store('shop')
+    await store.set('eu/until', 'seen in the plan')
+    await page.getByRole('button', { name: 'Restore from backup' }).click()
+    await page.getByLabel('Backup file').setInputFiles(backupFile)
+    await page.getByLabel('Store in the backup').fill('carts')
+    await page.getByLabel('Keep keys that exist').uncheck()
+    await dialogButton('Show plan').click()
+    await dialogButton('Restore 2 keys').waitFor()
+    await store.set('eu/grüße', 'newer')
+    await dialogButton('Restore 2 keys').click()
+    await dialogButton('Close').waitFor()
+    expect([await store.getText('eu/grüße'), await store.getText('eu/until')]).toEqual(['newer', 'b'])
+    await page.getByText('1 key skipped: changed meanwhile').waitFor()
+    await dialogButton('Close').click()
   })
 
   it('the dashboard shows that a key is leased, and keeps the lease when the key is edited', async () => {
