@@ -351,7 +351,7 @@ describe('Redis', () => {
     const client = await raw('redis', `${auth}*3\r\n$4\r\nMSET\r\n$${MiB}\r\n`)
     await eventually(() => expect(level('bodies')).toBeGreaterThan(MiB))
     client.say(`${'x'.repeat(MiB)}\r\n$${8 * MiB}\r\n`)
-    await client.until(({ heard }) => heard.includes('a command must have at most'))
+    await client.until(({ heard }) => heard.includes('A command must have at most'))
     expect(level('bodies')).toBe(0)
   })
 

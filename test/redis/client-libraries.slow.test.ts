@@ -185,8 +185,8 @@ describe.each(['on this thread', 'on another thread'])('a Redis server whose nod
       .incr('n')
       .exec()
     expect(replies?.map(([error, reply]) => error?.message.slice(0, 11) ?? reply)).toEqual([
-      ...['OK', 'OK', 2, 'OK', '2', 'ERR A key m', null],
-      ...['OK', 'ERR value i', 'text', 'ERR A key m', 1],
+      ...['OK', 'OK', 2, 'OK', '2', 'UNSUPPORTED', null],
+      ...['OK', 'ERR value i', 'text', 'UNSUPPORTED', 1],
     ])
     const tenant = connect('carts', secrets.tenant)
     onTestFinished(() => tenant.disconnect())

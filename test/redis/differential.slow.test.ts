@@ -292,6 +292,23 @@ describe.each([2, 3])('RESP%d', (version) => {
     }
   })
 
+  it("refuses each of Redis's data commands that it lacks with UNSUPPORTED, also in a script or a transaction", async () => {
+    const [reference, client] = await open()
+    const names: string[] = []
+    for (const category of ['write', 'list', 'set', 'sortedset', 'hash', 'stream', 'geo', 'hyperloglog'])
+      for (const name of (await reference.send(`COMMAND LIST FILTERBY ACLCAT ${category}`)).slice(1))
+        names.push(String(name).slice(1).toUpperCase())
+    const lacking = names.filter((name) => !commandTable.has(name)).map((name) => name.split('|'))
+    expect(lacking.length).toBeGreaterThan(100)
+    const unsupported = expect.stringMatching(/^-UNSUPPORTED /)
+    for (const command of lacking) {
+      const script = ['EVAL', 'return redis.call(unpack(ARGV))', '0', ...command]
+      expect
+        .soft(await client.pipeline([command, script, 'MULTI', command, 'DISCARD']), String(command))
+        .toEqual([unsupported, unsupported, '+OK', unsupported, '+OK'])
+    }
+  })
+
   it('the comparison with a real Redis exercises every Redis command that Trivet supports', () => {
     const lines = [...fixedSequences.flat(), 'COMMAND LIST'].map((line) => line.replace('~', '').split(' '))
     const sent = new Set(

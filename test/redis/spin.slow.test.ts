@@ -56,7 +56,9 @@ it('SCAN fails with an error, instead of truncating, if the keys for a client of
     return { ...page, more: true }
   })
   onTestFinished(() => endless.mockRestore())
-  expect(await spin.send('SCAN 0')).toMatch(/^-ERR A listing for Spin must take at most 67108864 bytes/)
+  expect(await spin.send('SCAN 0')).toMatch(
+    /^-UNSUPPORTED A listing for Spin must take at most 67108864 bytes/,
+  )
 })
 
 it("the Spin framework's variant of KEYS stays active after SELECT, and ends after an AUTH whose user name lacks +spin", async () => {

@@ -11,7 +11,7 @@ export const maxPatternBytes = 16 * 1024
 /** Throws `RedisError` for a pattern that is too long to compile. */
 function patternText(pattern: Buffer): string {
   if (pattern.length <= maxPatternBytes) return pattern.toString('latin1')
-  throw new RedisError(`ERR A pattern must have at most ${maxPatternBytes} bytes`)
+  throw new RedisError(`UNSUPPORTED A pattern must have at most ${maxPatternBytes} bytes`)
 }
 
 /** Estimates the memory of a compiled pattern of this length, in bytes. */

@@ -68,7 +68,7 @@ export const keyCommands: CommandSpecs = {
         if (name === 'REPLACE') shouldReplace = true
         else if (name !== 'DB') throw syntaxError()
         else if (parseDatabaseNumber(options[++argIndex] ?? missingArgument()) !== database)
-          throw new RedisError('ERR The DB of COPY must be the selected database')
+          throw new RedisError('UNSUPPORTED The DB of COPY must be the selected database')
       }
       if (from.equals(to)) throw new RedisError('ERR source and destination objects are the same')
       const entry = view.get(from)

@@ -22,7 +22,9 @@ type CommonSubstring = { leftStart: number; rightStart: number; length: number }
 function findCommonSubstrings(left: Uint8Array, right: Uint8Array): readonly CommonSubstring[] {
   const tableWidth = right.length + 1
   if ((left.length + 1) * tableWidth > maxLengthTableCells)
-    throw new RedisError(`ERR The product of the sizes of both values must be below ${maxLengthTableCells}`)
+    throw new RedisError(
+      `UNSUPPORTED The product of the sizes of both values must be below ${maxLengthTableCells}`,
+    )
   const lengthTable = new Uint16Array((left.length + 1) * tableWidth)
   const lcsLength = (i: number, j: number): number => lengthTable[i * tableWidth + j] ?? 0
   for (let i = 1; i <= left.length; i++)

@@ -41,7 +41,7 @@ export const maxLuaMemoryBytes = 64 * 1024 * 1024
 export class EngineFailure extends Error {
   constructor(cause?: unknown) {
     super(
-      `ERR A script must fit into ${maxLuaMemoryBytes} bytes of memory and into Lua's stack: it was stopped and changed nothing`,
+      `UNSUPPORTED A script must fit into ${maxLuaMemoryBytes} bytes of memory and into Lua's stack: it was stopped and changed nothing`,
       { cause },
     )
   }

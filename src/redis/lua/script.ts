@@ -68,7 +68,7 @@ export class LuaScriptCache {
    */
   add(tokenHash: string, source: Buffer): string {
     if (source.length > maxLuaScriptBytes)
-      throw new RedisError(`ERR A script must have at most ${maxLuaScriptBytes} bytes`)
+      throw new RedisError(`UNSUPPORTED A script must have at most ${maxLuaScriptBytes} bytes`)
     const sha = hash('sha1', source)
     if (this.get(tokenHash, sha) !== undefined) return sha
     parseLuaScript(source)

@@ -2,7 +2,13 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 
-/** A Redis error reply. The message is an error code in upper case, followed by a sentence. */
+/**
+ * A Redis error reply. The message is an error code in upper case, followed by a sentence.
+ *
+ * A command on keys that Redis would accept must not be refused with `ERR`. phpredis returns `false` for that
+ * code instead of throwing, and frameworks such as Laravel go on as if the command had succeeded. `UNSUPPORTED`
+ * is the code for a feature that Trivet lacks, and for its limits.
+ */
 export class RedisError extends Error {
   override readonly name = 'RedisError'
 }
@@ -10,6 +16,13 @@ export class RedisError extends Error {
 const redisCodeByErrorCode: Readonly<Partial<Record<TrivetError['code'], string>>> = {
   unauthenticated: 'NOAUTH',
   'access-denied': 'NOPERM',
+  'no-such-store': 'NOPERM',
+  'invalid-request': 'UNSUPPORTED',
+  'invalid-key': 'UNSUPPORTED',
+  'value-too-large': 'UNSUPPORTED',
+  'request-too-large': 'UNSUPPORTED',
+  'range-too-large': 'UNSUPPORTED',
+  'result-too-large': 'UNSUPPORTED',
   'no-leader': 'CLUSTERDOWN',
   'not-ready': 'LOADING',
   'shutting-down': 'LOADING',

@@ -223,7 +223,7 @@ export class WorkerPool {
       if (pooledWorker.terminationTimer !== timer) return
       void this.#terminateWorker(
         pooledWorker,
-        `ERR A script or transaction must finish within ${timeoutMs} ms: it was stopped and changed nothing`,
+        `UNSUPPORTED A script or transaction must finish within ${timeoutMs} ms: it was stopped and changed nothing`,
       )
     }
     // If this thread was blocked, the timer can fire although the worker's result has already arrived.

@@ -203,10 +203,10 @@ export async function listKeys(client: Client, pattern: Buffer): Promise<RedisRe
   if (nextBoundary === undefined) return foundKeys
   if (client.requireLogin().isSpin)
     throw new RedisError(
-      `ERR A listing for Spin must take at most ${maxReplyKeyBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`,
+      `UNSUPPORTED A listing for Spin must take at most ${maxReplyKeyBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`,
     )
   throw new RedisError(
-    `ERR The reply of KEYS must take at most ${maxReplyKeyBytes} bytes of memory: use SCAN`,
+    `UNSUPPORTED The reply of KEYS must take at most ${maxReplyKeyBytes} bytes of memory: use SCAN`,
   )
 }
 

@@ -77,7 +77,7 @@ export class Transaction {
     this.#queuedBytes += command.args.reduce((sum, arg) => sum + argOverheadBytes + arg.length, 0)
     if (this.#queuedCommands?.length === maxScriptKeys || this.#queuedBytes > maxQueuedBytes)
       throw new RedisError(
-        `ERR A MULTI must have at most ${maxScriptKeys} commands and ${maxQueuedBytes} bytes`,
+        `UNSUPPORTED A MULTI must have at most ${maxScriptKeys} commands and ${maxQueuedBytes} bytes`,
       )
     // Copy the arguments, because they are views of the receive buffer and would retain all of it.
     this.#queuedCommands?.push({ ...command, args: command.args.map((arg) => Buffer.from(arg)) })

@@ -41,7 +41,7 @@ export class WatchedKeys {
       const login = client.requireDatabase()
       this.#login ??= login
       if (this.#login.store !== login.store)
-        throw new RedisError('ERR All watched keys must be in one database')
+        throw new RedisError('UNSUPPORTED All watched keys must be in one database')
       const newKeyStrings = new Set<string>()
       const newKeys: Buffer[] = []
       let retainedBytes = this.#retainedBytes

@@ -33,7 +33,7 @@ it('aborts an endless Lua loop despite pcall, and undoes its whole transaction',
     script(`redis.call('set', 'within', 1) ${endless}`),
     'EXEC',
   ])
-  expect(replies.at(-1)).toMatch(/^-ERR .* must finish within 3000 ms/)
+  expect(replies.at(-1)).toMatch(/^-UNSUPPORTED .* must finish within 3000 ms/)
   expect(await client.send(script("return redis.call('exists', 'before', 'within')"))).toBe(':0')
 })
 
@@ -72,7 +72,7 @@ it.each([
       script(`redis.call('incr', KEYS[1]) ${source}`, name),
       count,
     ])
-    expect(replies).toEqual([':1', expect.stringMatching(/^-ERR .* changed nothing/), ':2'])
+    expect(replies).toEqual([':1', expect.stringMatching(/^-UNSUPPORTED .* changed nothing/), ':2'])
   },
 )
 
@@ -106,7 +106,9 @@ it("a Lua script obeys its token's grants and the store's size limit, even for k
   expect(await reader.send(script("return redis.call('del', KEYS[1])", own))).toMatch(/^-NOPERM/)
   expect(await reader.send(script("return redis.call('get', KEYS[1])", own))).toBe('$1')
   const small = await server.open('small')
-  expect(await small.send(script("redis.call('set', 'k', ('x'):rep(11))"))).toMatch(/^-ERR .* 10 bytes/)
+  expect(await small.send(script("redis.call('set', 'k', ('x'):rep(11))"))).toMatch(
+    /^-UNSUPPORTED .* 10 bytes/,
+  )
   expect(await small.send(script("redis.pcall('select', 1) redis.pcall('set', 'k', 1)"))).toMatch(
     /must stay in the database/,
   )

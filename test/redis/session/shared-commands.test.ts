@@ -69,7 +69,7 @@ describe('Redis requests from several connections for the same key', () => {
     const set = async (client: RespClient, value: string) =>
       (await client.pipeline(['MULTI', `APPEND k ${value}`, 'EXEC']))[2]
     expect(await Promise.all([set(one, 'longer-than-ten'), set(other, 'short')])).toEqual([
-      expect.stringMatching(/^-ERR .* 10 bytes/),
+      expect.stringMatching(/^-UNSUPPORTED .* 10 bytes/),
       ['*', ':5'],
     ])
   })

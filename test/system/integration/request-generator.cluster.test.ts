@@ -16,7 +16,7 @@ it.concurrent.each([
       batch: { 200: some },
       transaction: { 200: some },
       mattermost: { 200: some },
-      redis: { OK: some, ERR: some, NOPERM: some },
+      redis: { OK: some, UNSUPPORTED: some, NOPERM: some },
       embedded: { OK: some },
       'large range': { 200: some },
       raw: { HTTP: some, RESP: some },

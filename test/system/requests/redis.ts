@@ -179,7 +179,7 @@ export const redis: Protocol = (draw, { role }) => {
       const [, ...replies] = readReplies(text)
       if (sentShare !== undefined) return { outcome: 'abandoned', code: 'hung up', text }
       if (!isWhole || text.includes('is not known')) return { outcome: 'unknown', code: 'unknown', text }
-      if (replies.at(-1)?.startsWith('-ERR Protocol error') !== true) {
+      if (!/^-(ERR Protocol error|UNSUPPORTED A command must)/.test(replies.at(-1) ?? '')) {
         assert(
           replies.pop() === '+OK' && replies.length >= commands.length,
           `replies are missing after ${text.slice(-300)}`,

@@ -12,7 +12,8 @@ import { encodeValue, WrongValueError } from './values.ts'
 const callTimeoutMs = 2500
 
 /** Matches the error replies that mean that the command had no effect. */
-const noEffectReplyPattern = /^(CLUSTERDOWN|LOADING|OOM|TRYAGAIN|BUSY) |^ERR .* changed nothing$/
+const noEffectReplyPattern =
+  /^(CLUSTERDOWN|LOADING|OOM|TRYAGAIN|BUSY) |^(ERR|UNSUPPORTED) .* changed nothing$/
 /** Matches the error replies that mean that the outcome of a write is unknown. */
 const unknownOutcomeReplyPattern = /^ERR .*(unknown|may have|not known)/i
 
