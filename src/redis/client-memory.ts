@@ -28,6 +28,8 @@ type Reservations = {
   readonly output: Reservation
   readonly trackedKeys: Reservation
   readonly retainedData: Reservation
+  /** The slot that a listing needs while it pins an earlier state. */
+  readonly listingSlot: Reservation
 }
 
 export class ClientMemory {
@@ -87,12 +89,13 @@ export class ClientMemory {
   }
 
   #createReservations(owner: string): Reservations {
-    const { bodies, answers, tracking, sessions } = this.#budget
+    const { bodies, answers, tracking, sessions, keyStreams } = this.#budget
     return {
       input: bodies.reservation(owner, this.#connection),
       output: answers.reservation(owner, this.#connection),
       trackedKeys: tracking.reservation(owner),
       retainedData: sessions.reservation(owner),
+      listingSlot: keyStreams.reservation(owner),
     }
   }
 }

@@ -50,10 +50,14 @@ it('SCAN fails with an error, instead of truncating, if the keys for a client of
   const keys = Array.from({ length: 250 }, (_, n) => String(n).padEnd(4096, '.'))
   await other.send(['MSET', ...keys.flatMap((key) => [key, 'v'])])
   // The mock repeats the first page forever, because 64 MiB of real keys would take seconds to write.
-  const list = node.state.list.bind(node.state)
-  const endless = vi.spyOn(node.state, 'list').mockImplementation(async (query, options) => {
-    const page = await list({ ...query, after: undefined }, options)
-    return { ...page, more: true }
+  const page = await node.state.list({ store: 'default', limit: 1000, maxBytes: 2 ** 22 })
+  await other.send(['MSET', ...Array.from({ length: 1200 }, (_, n) => [`k${n}`, 'v']).flat()])
+  const endless = vi.spyOn(node.state, 'openRead').mockResolvedValue({
+    revision: page.revision,
+    async *pages() {
+      for (;;) yield [...page.items]
+    },
+    close: async () => {},
   })
   onTestFinished(() => endless.mockRestore())
   expect(await spin.send('SCAN 0')).toMatch(

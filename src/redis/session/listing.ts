@@ -4,6 +4,9 @@
 import { maxResponseBytes } from '../../budget/budget.ts'
 import { listedItemOverheadBytes } from '../../budget/reserved-page.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Permit } from '../../service/permit.ts'
+import { type Scan, scanPageLimits } from '../../service/reads.ts'
 import { fromLatin1, toLatin1 } from '../../service/scripts/key-view.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
@@ -82,6 +85,66 @@ async function* keyPages(
       yield { keys, hasMorePages }
     }
   }
+}
+
+/**
+ * Yields the keys that the token may read, sorted, in pages and all from one revision. The keys are views that
+ * retain their page.
+ */
+async function* keyPagesAtOneRevision(
+  client: Client,
+  listing: Pick<ListingOptions, 'prefix' | 'retainedBytesOfEarlierPages'>,
+): AsyncGenerator<Buffer[]> {
+  const { auth, reads, limits } = client.server.service
+  const { output, listingSlot } = client.memory.reservations
+  const permit = await client.authorize('read')
+  const prefixes = reads.readablePrefixes(permit, listing.prefix?.subarray(0, limits.keyBytes))
+  const waitOptions = () => client.waitOptions(memoryTimeoutMs)
+  const authorizeAgain = () => auth.authorize({ ...permit, ...waitOptions(), mode: 'stale' })
+  const shortListing = await listIfShort(client, await authorizeAgain(), prefixes)
+  if (shortListing !== undefined) {
+    yield shortListing
+    return
+  }
+  const pageBytes = scanPageLimits.maxBytes + limits.keyBytes + scanPageLimits.limit * listedItemOverheadBytes
+  const reservePage = () =>
+    output.resize((listing.retainedBytesOfEarlierPages?.() ?? 0) + pageBytes, waitOptions())
+  // Wait for the slot without memory, because the listings that have the slots may be waiting for memory.
+  output.forceResize(0)
+  await listingSlot.resize(1, waitOptions())
+  let keyScan: Scan | undefined
+  try {
+    await reservePage()
+    const ranges = prefixes.map((prefix) => ({ prefix }))
+    keyScan = await output.keepReservedDuring(reads.scan(await authorizeAgain(), ranges, { values: false }))
+    for (;;) {
+      const items = await output.keepReservedDuring(keyScan.next())
+      if (items === undefined) return
+      yield items.map(({ key }) => asBuffer(key))
+      await reservePage()
+    }
+  } finally {
+    listingSlot.forceResize(0)
+    await keyScan?.close()
+  }
+}
+
+/** Returns the keys of `prefixes` if one page has them all. Most listings do, and then need no slot and little memory. */
+async function listIfShort(
+  client: Client,
+  permit: Permit,
+  prefixes: readonly Buffer[],
+): Promise<Buffer[] | undefined> {
+  const [prefix] = prefixes
+  if (prefix === undefined) return []
+  if (prefixes.length > 1) return undefined
+  const options = {
+    reservation: client.memory.reservations.output,
+    values: false,
+    costOf: (bytes: number) => bytes,
+  }
+  const { items, more } = await client.server.service.reads.list(permit, { ...pageSize, prefix }, options)
+  return more ? undefined : items.map(({ key }) => asBuffer(key))
 }
 
 function memoryBytesOf(keys: readonly Buffer[]): number {
@@ -195,18 +258,25 @@ async function findCursorBoundary(
   throw unknownCursorError()
 }
 
+/** Answers `KEYS`. As in Redis, it sees every other command either completely or not at all. */
 export async function listKeys(client: Client, pattern: Buffer): Promise<RedisReply> {
-  const { foundKeys, nextBoundary } = await findKeys(client, {
-    pattern,
-    keysToExamine: Number.POSITIVE_INFINITY,
-  })
-  if (nextBoundary === undefined) return foundKeys
-  if (client.requireLogin().isSpin)
-    throw new RedisError(
-      `UNSUPPORTED A listing for Spin must take at most ${maxReplyKeyBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`,
-    )
-  throw new RedisError(
-    `UNSUPPORTED The reply of KEYS must take at most ${maxReplyKeyBytes} bytes of memory: use SCAN`,
+  const foundKeys: Buffer[] = []
+  let foundBytes = 0
+  const listing = { prefix: literalPrefix(pattern), retainedBytesOfEarlierPages: () => foundBytes }
+  for await (const keys of keyPagesAtOneRevision(client, listing)) {
+    const matches = matchingKeys(keys, pattern).map((key) => Buffer.from(key))
+    foundKeys.push(...matches)
+    foundBytes += memoryBytesOf(matches)
+    if (foundBytes > maxReplyKeyBytes) throw listingTooLargeError(client)
+  }
+  return foundKeys
+}
+
+function listingTooLargeError(client: Client): RedisError {
+  return new RedisError(
+    client.requireLogin().isSpin
+      ? `UNSUPPORTED A listing for Spin must take at most ${maxReplyKeyBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`
+      : `UNSUPPORTED The reply of KEYS must take at most ${maxReplyKeyBytes} bytes of memory: use SCAN`,
   )
 }
 
@@ -219,7 +289,7 @@ export async function countKeys(client: Client): Promise<number> {
   const { keys: totalKeys } = await client.server.service.admin.getStore(await client.authorize('read'))
   if (totalKeys !== undefined) return totalKeys
   let keyCount = 0
-  for await (const { keys } of keyPages(client, {})) keyCount += keys.length
+  for await (const keys of keyPagesAtOneRevision(client, {})) keyCount += keys.length
   return keyCount
 }
 
