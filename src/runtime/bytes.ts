@@ -6,6 +6,14 @@ export function asBuffer(bytes: Uint8Array): Buffer {
 }
 
 /**
+ * Copies bytes that will be kept for long into memory of their own. A short copy by `Buffer.from` lies in Node's
+ * pool, and retains a whole block of up to 64 KiB.
+ */
+export function unpooledCopy(bytes: Uint8Array): Buffer {
+  return Buffer.from(new Uint8Array(bytes).buffer)
+}
+
+/**
  * Whether two byte arrays are equal. An undefined `left`, which stands for a value that was not read, never
  * equals `right`.
  */

@@ -18,6 +18,7 @@ import type {
 import { reportOf, type WaitOptions } from '../node/node-api.ts'
 import type { ResolvedAuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import { unpooledCopy } from '../runtime/bytes.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
 import { requireTrivetError } from '../service/refusals.ts'
 import { valueBytesOf } from '../store/model/commands.ts'
@@ -327,7 +328,9 @@ export class NodeHost {
         })
         return { stream: streamId, revision: openedRead.revision }
       },
-      watch: (query: WatchQuery) => {
+      watch: ({ prefixes, keys, ...fields }: WatchQuery) => {
+        // The bytes are views, which would retain their whole message with the values of other calls.
+        const query = { ...fields, prefixes: prefixes.map(unpooledCopy), keys: keys.map(unpooledCopy) }
         const abortController = new AbortController()
         const stream = node.watch(query, { signal: abortController.signal })
         const events = stream[Symbol.asyncIterator]()

@@ -2,6 +2,7 @@
 // `EVALSHA`.
 
 import { hash } from 'node:crypto'
+import { unpooledCopy } from '../../runtime/bytes.ts'
 import { RedisError } from '../resp/errors.ts'
 
 export const maxLuaScriptBytes = 1024 * 1024
@@ -76,9 +77,7 @@ export class LuaScriptCache {
     const now = performance.now()
     while (this.#totalBytes + entryBytes > maxCacheBytes) this.#evictOneScript(now)
     const tokenScripts = this.#scriptsByToken.get(tokenHash) ?? { sources: new Map(), bytes: 0, usedAt: now }
-    // Copy the source into a buffer of its own. A slice of the request or of Node's buffer pool would keep
-    // that whole buffer in memory.
-    tokenScripts.sources.set(sha, Buffer.from(new Uint8Array(source).buffer))
+    tokenScripts.sources.set(sha, unpooledCopy(source))
     tokenScripts.bytes += entryBytes
     this.#totalBytes += entryBytes
     this.#scriptsByToken.set(tokenHash, tokenScripts)

@@ -3,6 +3,7 @@
 // The queued commands that use keys run as one script. The other queued commands need the connection, so they
 // run on this thread after the script has succeeded.
 
+import { unpooledCopy } from '../../runtime/bytes.ts'
 import { realClock } from '../../runtime/clock.ts'
 import { SharedTimeSlice } from '../../runtime/yielding.ts'
 import { maxScriptKeys } from '../../store/model/bounds.ts'
@@ -80,7 +81,7 @@ export class Transaction {
         `UNSUPPORTED A MULTI must have at most ${maxScriptKeys} commands and ${maxQueuedBytes} bytes`,
       )
     // Copy the arguments, because they are views of the receive buffer and would retain all of it.
-    this.#queuedCommands?.push({ ...command, args: command.args.map((arg) => Buffer.from(arg)) })
+    this.#queuedCommands?.push({ ...command, args: command.args.map(unpooledCopy) })
     return queuedReply
   }
 
