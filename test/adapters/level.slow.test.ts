@@ -32,6 +32,18 @@ describe('a Level database in a store', () => {
     )
   })
 
+  it.each([1, 1000, 1001, 1e20])(
+    'an iterator and a clear with the limit %d cover that many keys',
+    async (limit) => {
+      await using database = new TrivetLevel({ client, prefix: `limit-${limit}/` })
+      const keys = Array.from({ length: 1002 }, (_, index) => String(index)).sort()
+      await Promise.all(keys.map((key) => database.put(key, '')))
+      expect(await database.keys({ limit }).all()).toEqual(keys.slice(0, limit))
+      await database.clear({ limit })
+      expect(await database.keys().all()).toEqual(keys.slice(limit))
+    },
+  )
+
   it('a TrivetLevel instance reads the keys that another instance has written to the same store', async () => {
     await using one = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await using other = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
