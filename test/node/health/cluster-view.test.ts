@@ -158,7 +158,7 @@ describe("a node's view of the other members", () => {
       })
       expect(view.nextEntryTime(members, 1_000_000)).toBe(1_000_000)
       clock.now = 20
-      view.onRoleChange({ role: 'follower', term: 5 })
+      view.onRoleChange({ role: 'follower', term: 5, leader: undefined })
       expect(view.timeForPeers('leader')).toBe(time + 20)
     },
   )
@@ -169,7 +169,7 @@ describe("a node's view of the other members", () => {
     const leading = { commitIndex: 10, term: 4, role: 'leader' } as const
     view.onStatus('c', status({ role: 'leader', term: 5, time: 1_005_000 }), leading)
     clock.suspendedMs = 3_600_000
-    view.onRoleChange({ role: 'follower', term: 5 })
+    view.onRoleChange({ role: 'follower', term: 5, leader: undefined })
     expect(view.timeForPeers('leader')).toBe(4_605_000)
   })
 
@@ -181,7 +181,7 @@ describe("a node's view of the other members", () => {
       term: 4,
       role: 'leader',
     })
-    view.onRoleChange({ role: 'follower', term: 6 })
+    view.onRoleChange({ role: 'follower', term: 6, leader: undefined })
     expect(view.timeForPeers('leader')).toBe(1_000_000)
   })
 })

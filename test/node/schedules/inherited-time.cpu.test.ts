@@ -141,3 +141,28 @@ it(
     expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
   }),
 )
+
+it(
+  'a member that has followed a leader without getting its status does not lead with its own older count (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.partition(['n3'], ['n1', 'n2'])
+    await cluster.set('n1', 'the last log time', 'v')
+    await cluster.crash('n1', 'n2')
+    setClocks(cluster, -600_000)
+    await delay(15_000)
+    await startNodes(cluster, 'n1', 'n2')
+    await makeLeader(cluster, 'n1')
+    const lifetime = await lifetimeOf(cluster, async () => {
+      cluster.network.change({
+        tap(from, _, sent) {
+          if (from === 'peer-n1' && sent.type === 'status') Reflect.deleteProperty(sent, 'time')
+        },
+      })
+      cluster.network.heal()
+      await delay(1000)
+      await makeLeader(cluster, 'n3')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
