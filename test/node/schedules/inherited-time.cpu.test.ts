@@ -166,3 +166,28 @@ it(
     expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
   }),
 )
+
+it.each([
+  ["the frozen node's clock", 'n1', -600_000],
+  ["the leader's clock", 'n2', 600_000],
+])('a status that has waited cuts no TTL short, if %s is wrong (rule 23)', (_, id, offsetMs) =>
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.machine(id).clockOffsetMs = offsetMs
+    await delay(2000)
+    cluster.machine('n1').process.freeze()
+    await delay(1100)
+    await cluster.crash('n2', 'n3')
+    await delay(10_000)
+    cluster.machine('n1').process.thaw()
+    await delay(100)
+    cluster.machine('n1').clockOffsetMs = 0
+    await cluster.start('n3')
+    await makeLeader(cluster, 'n1')
+    const lifetime = await lifetimeOf(cluster, async () => {
+      await cluster.crash('n1', 'n3')
+      await startNodes(cluster, 'n1', 'n3')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  })(),
+)
