@@ -13,7 +13,8 @@ import type { DataDirectory } from './data-directory.ts'
 /** The states of `peers` have differed from this node's state, none of them first after the entry `index`. */
 export type Dispute = { readonly index: number; readonly peers: readonly MemberId[] }
 
-type DisputeRecord = Dispute & { readonly directory: string }
+/** `copy` is a directory to which the state's own rows were copied, and which is about to take its place. */
+type DisputeRecord = Dispute & { readonly directory: string; readonly copy?: string }
 
 /** A state by the name of its directory, with the part of its metadata that stands in for a corrupt file. */
 type NamedState = { readonly name: string; readonly meta: Pick<Meta, 'lastApplied' | 'configuration'> }
@@ -31,7 +32,7 @@ export async function readDisputingMembers(place: Place, state: NamedState): Pro
 export class DisputeFile {
   readonly #data: DataDirectory & Place
   #record: DisputeRecord | undefined
-  /** What the disk has. It is unknown after a failed write, and if the file is corrupt. */
+  /** What the disk has. It is unknown after a failed write, and if the file is corrupt or names a copy. */
   #stored: DisputeRecord | undefined | 'unknown'
   #pendingWrite: Promise<void> | undefined
 
@@ -51,7 +52,8 @@ export class DisputeFile {
   async forgetDeletedState(): Promise<void> {
     const { disk, directory } = this.#data
     const record = recordOf(await readSmallFile(disk, pathOf(this.#data)), this.#data, undefined)
-    if (record !== undefined && !(await disk.list(directory)).includes(record.directory))
+    const names = await disk.list(directory)
+    if (record !== undefined && !names.some((name) => name === record.directory || name === record.copy))
       await removeSmallFile(disk, pathOf(this.#data))
   }
 
@@ -59,7 +61,7 @@ export class DisputeFile {
   async read(state: NamedState | undefined): Promise<void> {
     const content = await readSmallFile(this.#data.disk, pathOf(this.#data))
     this.#record = recordOf(content, this.#data, state)
-    this.#stored = content === 'corrupt' ? 'unknown' : this.#record
+    this.#stored = isDeepStrictEqual(content, this.#record ?? 'absent') ? this.#record : 'unknown'
   }
 
   /** Returns the dispute about the state in this directory. */
@@ -71,8 +73,8 @@ export class DisputeFile {
    * Sets or ends the dispute at once, and resolves when the disk has been tried. Never rejects, because a node
    * on a full disk must go on. The next call repeats a failed write.
    */
-  async set(directory: string, dispute: Dispute | undefined): Promise<void> {
-    this.#record = dispute && { directory, index: dispute.index, peers: dispute.peers }
+  async set(directory: string, dispute: Dispute | undefined, copy?: string): Promise<void> {
+    this.#record = dispute && { directory, index: dispute.index, peers: dispute.peers, ...(copy && { copy }) }
     if (isDeepStrictEqual(this.#record, this.#stored)) return
     this.#pendingWrite ??= this.#write().finally(() => {
       this.#pendingWrite = undefined
@@ -102,7 +104,11 @@ function recordOf(
   place: Place,
   state: NamedState | undefined,
 ): DisputeRecord | undefined {
-  if (typeof content === 'object') return content as DisputeRecord
+  if (typeof content === 'object') {
+    if (state === undefined) return content as DisputeRecord
+    const { copy, ...record } = content as DisputeRecord
+    return copy === state.name ? { ...record, directory: copy } : record
+  }
   if (content === 'absent' || state === undefined) return undefined
   const peers = state.meta.configuration.members.map(({ peer }) => peer).filter((peer) => peer !== place.self)
   return { directory: state.name, index: state.meta.lastApplied, peers }

@@ -2,12 +2,13 @@
 
 import { open, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { checkLevelFiles } from '../../../src/store/leveldb/level-files.ts'
+import { Wal } from '../../../src/store/wal/wal.ts'
 import { batch, bootstrapRecord, entry, set, TestStates } from '../../support/state-fixtures.ts'
 
 function openStorage(directory: string): Promise<Storage> {
@@ -110,3 +111,27 @@ it.each(['at a start', 'at run time'])(
     expect(reopened.dispute).toMatchObject(dispute)
   },
 )
+
+it('keeps the dispute if the process ends as soon as the log names the copy (rule 9)', async () => {
+  await using testStates = new TestStates()
+  const directory = await testStates.directory()
+  await fill(directory)
+  const dispute = { index: 50, peers: ['another'] }
+  const storage = await openStorage(directory)
+  await storage.recordDispute(dispute)
+  await storage.close()
+  await rm(join(directory, 'state-0/CURRENT'))
+  const { install } = Wal.prototype
+  using installing = vi.spyOn(Wal.prototype, 'install')
+  installing.mockImplementationOnce(async function (this: Wal, base) {
+    await install.call(this, base)
+    throw new Error('The process ends here.')
+  })
+  await expect(openStorage(directory)).rejects.toThrow('ends here')
+  // The first of these starts removes the old directory.
+  await (await openStorage(directory)).close()
+  const reopened = await openStorage(directory)
+  await reopened.close()
+  expect(reopened.log?.wal.base.directory).toBe('state-1')
+  expect(reopened.dispute).toMatchObject(dispute)
+})
