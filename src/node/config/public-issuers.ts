@@ -28,7 +28,9 @@ const publicIssuers: ReadonlyMap<string, PublicIssuer> = new Map([
   ['agent.buildkite.com', forJobs('organization_slug organization_id pipeline_id')],
   [
     'app.terraform.io',
-    forJobs('terraform_organization_id terraform_organization_name terraform_workspace_id'),
+    forJobs(
+      'terraform_organization_id terraform_organization_name terraform_project_id terraform_workspace_id terraform_full_workspace',
+    ),
   ],
   ['accounts.google.com', forPeople('hd email')],
   // This id is the tenant of all personal Microsoft accounts.
