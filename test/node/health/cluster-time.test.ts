@@ -114,3 +114,12 @@ it('takes the earlier of the two middle readings as the median of an even number
   expect(medianOf([9, 1, 4, 5])).toBe(4)
   expect(medianOf([])).toBeUndefined()
 })
+
+it('keeps the count from before a late status when it forgets the lower bound (rule 23)', () => {
+  const { time, pass } = setUp()
+  time.adoptPeerTime(week, true)
+  pass(10 * second)
+  time.adoptPeerTime(week + second, true)
+  time.forgetLowerBound()
+  expect(time.advance(week + 10 * second, 0)).toBe(week + 10 * second)
+})

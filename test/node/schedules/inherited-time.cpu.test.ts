@@ -191,3 +191,16 @@ it.each([
     expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
   })(),
 )
+
+it(
+  'a transfer of leadership does not set the time back to the last entry while the clocks are behind (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    setClocks(cluster, -600_000)
+    const lifetime = await lifetimeOf(cluster, async () => {
+      await delay(15_000)
+      await makeLeader(cluster, 'n3')
+    })
+    expect(lifetime).toBeLessThanOrEqual(1.2 * ttl)
+  }),
+)
