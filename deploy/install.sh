@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs a package on the named machines, and starts their nodes. Prefer `trivet deploy`, which this script calls.
 #
-#   sh install.sh trivet-0.7.7.tgz n1=10.0.0.1 n2=10.0.0.2 n3=admin@10.0.0.3
+#   sh install.sh trivet-0.8.0.tgz n1=10.0.0.1 n2=10.0.0.2 n3=admin@10.0.0.3
 #
 # A host without a user means root. The nodes of a new cluster need TRIVET_ADMIN_TOKEN, and TRIVET_HOLD_UPGRADE is passed on if it is set.
 # Adding members, and removing keys and the admin's secret, is left to you.

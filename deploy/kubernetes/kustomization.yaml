@@ -4,6 +4,6 @@ kind: Kustomization
 resources: [trivet.yaml]
 configMapGenerator: [{ name: trivet, files: [cluster.yml] }]
 # Where your cluster finds the image that deploy/Dockerfile makes:
-images: [{ name: trivet, newName: trivet, newTag: "0.7.7" }]
+images: [{ name: trivet, newName: trivet, newTag: "0.8.0" }]
 # To keep the way back open, enable the next line together with a new tag. Disable it again to finish the upgrade.
 # patches: [{ path: hold-upgrade.yaml }]

@@ -2,7 +2,7 @@ apiVersion: v2
 name: trivet
 description: A strongly consistent, replicated key-value store
 type: application
-version: 0.7.7
-appVersion: "0.7.7"
+version: 0.8.0
+appVersion: "0.8.0"
 # From 1.25 on, a liveness probe can have a grace period of its own.
 kubeVersion: ">=1.25.0-0"
