@@ -7,6 +7,7 @@ import type { ClusterView } from './health/cluster-view.ts'
 import type { DeletionDetector } from './health/deletion-detector.ts'
 import type { SpaceMonitor } from './health/space-monitor.ts'
 import type { Members } from './members/members.ts'
+import type { OldMembers } from './members/old-members.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
 import type { Storage } from './storage/storage.ts'
 import type { WatchHub } from './watch/watch-hub.ts'
@@ -18,6 +19,7 @@ export type NodeParts = Omit<NodeDependencies, 'onFatal'> &
     readonly settings: NodeSettings
     readonly storage: Storage
     readonly members: Members
+    readonly oldMembers: OldMembers
     readonly clusterView: ClusterView
     readonly spaceMonitor: SpaceMonitor
     readonly deletionDetector: DeletionDetector

@@ -62,7 +62,7 @@ export const ClusterUsage = Type.Object(
     missing: Type.Array(Type.String(), {
       description: 'The members that did not respond, or are not upgraded',
     }),
-    /** The slow requests and errors of the last minute. Nodes up to 0.5.0 do not count them. */
+    /** The slow requests and errors of the last minute. */
     lastMinute: Type.Optional(RequestCounts),
   },
   { title: 'ClusterUsage', description: 'The busiest tokens first' },

@@ -156,7 +156,7 @@ export class Raft {
       isStateLost: this.#stateFeed.isStateLost,
       isSnapshotPending: this.#stateFeed.isSnapshotPending,
       identity: this.#termAndVote.identity,
-      rebuilding: this.#termAndVote.rebuilding,
+      isRebuilding: this.#termAndVote.isRebuilding,
       outdatedLeader: this.#ignoredLeader?.term === this.term ? this.#ignoredLeader : undefined,
     }
   }

@@ -111,9 +111,8 @@ function digestOf(command: DataCommand): Uint8Array {
 }
 
 /**
- * Returns the bounds `start` and `end` of a range delete, as input for the request's hash. Nodes of an
- * earlier version do not know these bounds. A range without bounds therefore adds nothing to the hash, so
- * that its retry is recognized through a node of any version.
+ * Returns the bounds `start` and `end` of a range delete, as input for the request's hash. The state
+ * stores that hash, so it must never change, and a range without bounds adds nothing to it.
  */
 function boundsToHash({ start, end }: Extract<DataCommand, { type: 'deleteRange' }>): readonly string[] {
   if (start === undefined && end === undefined) return []

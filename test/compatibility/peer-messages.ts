@@ -100,7 +100,7 @@ const raftBodies: Readonly<Record<string, MessageBody>> = {
   vote: { type: 'vote', askedTerm: 6, preVote: false, granted: true },
   append: {
     type: 'append',
-    since: 1,
+    isLogNamed: true,
     prevIndex: 299,
     prevTerm: 4,
     commitIndex: 298,
@@ -112,7 +112,7 @@ const raftBodies: Readonly<Record<string, MessageBody>> = {
   },
   appended: { type: 'appended', matchIndex: 302 },
   appendRejected: { type: 'appendRejected', prevIndex: 299, hintIndex: 258, hintTerm: 3 },
-  heartbeat: { type: 'heartbeat', since: 1, round: 9, commitIndex: 298 },
+  heartbeat: { type: 'heartbeat', isLogNamed: true, round: 9, commitIndex: 298 },
   heartbeatAnswer: { type: 'heartbeatAnswer', round: 9 },
   readIndex: { type: 'readIndex', id: 2 ** 40 + 1 },
   'readIndexAnswer without index': { type: 'readIndexAnswer', id: 2 ** 40 + 1, index: undefined },
@@ -120,7 +120,7 @@ const raftBodies: Readonly<Record<string, MessageBody>> = {
   readIndexAnswer: { type: 'readIndexAnswer', id: 2 ** 40 + 1, index: 298, time: 2 ** 41 },
   timeoutNow: { type: 'timeoutNow' },
   commit: { type: 'commit', commitIndex: 302 },
-  snapshotNeeded: { type: 'snapshotNeeded', since: 1, index: 298 },
+  snapshotNeeded: { type: 'snapshotNeeded', isLogNamed: true, index: 298 },
 }
 
 const shortStatus: StatusMessage = {
@@ -164,7 +164,7 @@ const messages: Readonly<Record<string, PeerMessage>> = {
     time: 1_790_000_000_002,
     redis: '127.0.0.1:6379',
     log,
-    rebuilding: 8,
+    rebuilding: true,
     digest: { index: 256, digest: '3c'.repeat(16) },
     writtenDigest: { index: 300, digest: '4d'.repeat(16) },
     isCopy: true,

@@ -136,7 +136,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
 
     test('connects two members, reports it once on each side, and delivers messages unchanged', async () => {
       const { a, b } = await connectedPair()
-      const there = a.raft(b, { type: 'heartbeat', since: 0, term: 7, round: 3, commitIndex: 5 })
+      const there = a.raft(b, { type: 'heartbeat', isLogNamed: false, term: 7, round: 3, commitIndex: 5 })
       const back = b.raft(a, { type: 'heartbeatAnswer', term: 7, round: 3 })
       expect(a.transport.send(b.id, there)).toBe(true)
       expect(b.transport.send(a.id, back)).toBe(true)
@@ -154,7 +154,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
         const entries = [commandsEntry(at + 1, bytes)]
         const message = a.raft(b, {
           type: 'append',
-          since: 0,
+          isLogNamed: false,
           term: 1,
           prevIndex: at,
           prevTerm: at === 0 ? 0 : 1,
@@ -183,7 +183,7 @@ export function transportContract(name: string, createFixture: () => Promise<Fix
       const entries = [commandsEntry(1, 1_000_000)]
       const message = a.raft(b, {
         type: 'append',
-        since: 0,
+        isLogNamed: false,
         term: 1,
         prevIndex: 0,
         prevTerm: 0,

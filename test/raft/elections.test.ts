@@ -70,7 +70,7 @@ describe('terms (5.1)', () => {
     const { length } = cluster.network.inFlight('b', 'a')
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 1,
@@ -79,7 +79,15 @@ describe('terms (5.1)', () => {
       commitIndex: 0,
       entries: [],
     })
-    cluster.inject({ type: 'heartbeat', since: 0, from: 'a', to: 'b', term: 1, round: 9, commitIndex: 0 })
+    cluster.inject({
+      type: 'heartbeat',
+      isLogNamed: false,
+      from: 'a',
+      to: 'b',
+      term: 1,
+      round: 9,
+      commitIndex: 0,
+    })
     const answers = cluster.network.inFlight('b', 'a').slice(length)
     expect(answers).toMatchObject([
       { type: 'heartbeatAnswer', term: 2, round: 0 },
@@ -92,7 +100,7 @@ describe('terms (5.1)', () => {
     const late: Entry = { type: 'noop', index: 1, term: 1 }
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'c',
       to: 'b',
       term: 1,
@@ -223,7 +231,15 @@ describe('votes (5.2)', () => {
     cluster.tick('a')
     cluster.inject({ type: 'timeoutNow', from: 'b', to: 'a', term: 1 })
     expect(cluster.raft('a').status).toMatchObject({ role: 'candidate', term: 2 })
-    cluster.inject({ type: 'heartbeat', since: 0, from: 'c', to: 'a', term: 2, round: 1, commitIndex: 0 })
+    cluster.inject({
+      type: 'heartbeat',
+      isLogNamed: false,
+      from: 'c',
+      to: 'a',
+      term: 2,
+      round: 1,
+      commitIndex: 0,
+    })
     expect(cluster.raft('a').status).toMatchObject({ role: 'follower', term: 2, leader: 'c' })
   })
 })

@@ -90,7 +90,7 @@ describe('replication (5.3)', () => {
     // b has an entry of its own, beyond those that the leader of term 3 knows to match.
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 2,
@@ -101,7 +101,7 @@ describe('replication (5.3)', () => {
     })
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'c',
       to: 'b',
       term: 3,
@@ -119,7 +119,7 @@ describe('replication (5.3)', () => {
     const entry: Entry = { type: 'noop', index: 2, term: 2 }
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 2,
@@ -131,7 +131,7 @@ describe('replication (5.3)', () => {
     cluster.finishSave('b')
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 2,
@@ -156,7 +156,7 @@ describe('replication (5.3)', () => {
     cluster.settle()
     const late: Message = {
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 2,
@@ -208,7 +208,7 @@ describe('replication (5.3)', () => {
     cluster.lose('a', 'b')
     cluster.inject({
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       from: 'a',
       to: 'b',
       term: 2,

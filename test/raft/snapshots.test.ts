@@ -76,7 +76,7 @@ describe('compaction', () => {
     const entries = cluster.raft('a').log.slice(3, 1000) ?? []
     cluster.compact('b', 4)
     cluster.network.slow('b', 'a')
-    const append = { type: 'append', from: 'a', to: 'b', term: 2, since: 0, commitIndex: 4 } as const
+    const append = { type: 'append', from: 'a', to: 'b', term: 2, isLogNamed: false, commitIndex: 4 } as const
     const next = { type: 'noop', index: 5, term: 2 } as const
     cluster.inject({ ...append, prevIndex: 1, prevTerm: 2, entries: [] })
     cluster.inject({ ...append, prevIndex: 2, prevTerm: 2, entries: [...entries, next] })
@@ -123,7 +123,7 @@ describe('a follower that needs compacted entries', () => {
     proposeSome(cluster, 3)
     cluster.run(4)
     cluster.network.slow('c', 'a')
-    const question = { type: 'snapshotNeeded', from: 'a', to: 'c', term: 2, since: 0 } as const
+    const question = { type: 'snapshotNeeded', from: 'a', to: 'c', term: 2, isLogNamed: false } as const
     cluster.inject({ ...question, index: 3 })
     expect(cluster.network.inFlight('c', 'a').at(-1)).toMatchObject({ type: 'appended', matchIndex: 3 })
     expect(cluster.node('c').wanted).toBeUndefined()
@@ -242,7 +242,7 @@ describe('a snapshot install', () => {
     expect(cluster.node('c').installing).toBeUndefined()
     cluster.finishSave('c')
     expect(cluster.node('c').installing).toMatchObject({ base: { index: 6 } })
-    const append = { type: 'append', from: 'b', to: 'c', term: 4, since: 0, commitIndex: 6 } as const
+    const append = { type: 'append', from: 'b', to: 'c', term: 4, isLogNamed: false, commitIndex: 6 } as const
     cluster.inject({ ...append, prevIndex: 1, prevTerm: 2, entries: [{ type: 'noop', index: 2, term: 4 }] })
     expect(cluster.raft('c').status).toMatchObject({ term: 4, lastIndex: 1 })
     expect(cluster.node('c').saving).toBeUndefined()

@@ -3,7 +3,7 @@
 
 import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { describeHolders, type UpgradeDescription } from '../../protocol/upgrade.ts'
-import { commandVersion as latestCommandVersion } from '../../store/model/features.ts'
+import { commandVersion as latestCommandVersion, previousCommandVersion } from '../../store/model/features.ts'
 
 /** The release that introduced each command version. */
 const releaseByCommandVersion: Readonly<Record<number, string>> = {
@@ -73,10 +73,14 @@ function unfinishedUpgradeNotes({ commandVersion, wayBack, holders, newKeys }: U
   const release = releaseOf(commandVersion)
   if (wayBack === 'closing')
     return [`The way back to ${release} is closing, because no member holds the upgrade: do not go back.`]
+  const doubt =
+    commandVersion < previousCommandVersion
+      ? 'this version closes it as soon as one of its nodes leads'
+      : 'ask again when the nodes follow a leader and have caught up'
   return [
     wayBack === 'open'
       ? `The way back to ${release} is open: the cluster keeps the rules of command version ${commandVersion}.`
-      : `The way back to ${release} may be closed: ask again when the nodes follow a leader and have caught up.`,
+      : `The way back to ${release} may be closed: ${doubt}.`,
     ...describeHolders(holders).map((clause) => `The upgrade is held: ${clause}.`),
     'The upgrade finishes, and the way back closes, when every member has started the new version without --hold-upgrade or was removed.',
     ...newKeys.map(

@@ -1,9 +1,10 @@
 // Keeps a session's writes to each key in their order of arrival, even if some of them wait for admission
 // (`safety.md`, rule 16).
 //
-// SDKs up to 0.4.0 send a write without waiting for an earlier range delete or transaction on its key.
-// Without this module the write would overtake that command while its cost is measured, and would then be
-// deleted or overwritten.
+// A client need not wait for an earlier range delete or transaction on a key, unless it sends
+// `Trivet-Order: client`. Without this module its write would overtake that command while its cost is
+// measured, and would then be deleted or overwritten. The header cannot be required, because the SDK in a
+// browser does not send it.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { countWhile } from '../../runtime/binary-search.ts'

@@ -19,7 +19,7 @@ import {
 import { type HarmlessStep, ifLaterDataIsLost, type SafeFinding } from './safe-finding.ts'
 import { checkStep, emptyAndRestartSteps, mountStep, startSteps, stopSteps } from './steps.ts'
 
-/** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
+/** The response of a running node at `/readyz`. A proxy's 503 has no `report`. */
 export type ReadinessResponse = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
 
 export type RecoveryFacts = {
@@ -54,10 +54,10 @@ export type RecoveryDecision =
   | { readonly type: 'allowed'; readonly finding: SafeFinding; readonly nextSteps: readonly Step[] }
 
 /**
- * Nodes of release 0.4.0 or earlier send no report about their data. This report is used instead: it assumes
- * that the node can vote and has data.
+ * Stands in for a response without a report, such as a proxy's. It assumes that the node can vote and has
+ * data, so that no recovery passes over it.
  */
-const reportAssumedForOldRelease: MemberReport = { admitted: true, committed: 0, hasState: true }
+const assumedReport: MemberReport = { admitted: true, committed: 0, hasState: true }
 
 export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const { stoppedNode, data, host, responses } = facts
@@ -66,7 +66,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const members = stoppedNode.configuration.members.map((member): MemberFacts => {
     if (member.peer === stoppedNode.self) return { ...member, data, report: ownReport }
     const response = responses.get(member.id)
-    const report = response && (response.report ?? reportAssumedForOldRelease)
+    const report = response && (response.report ?? assumedReport)
     return { ...member, data: report?.data ?? host.directories?.[member.id], report }
   })
   const own = members.filter(isMemberReachable).find(({ peer }) => peer === stoppedNode.self)

@@ -220,7 +220,7 @@ export class SpaceMonitor {
       progress.state === 'replicate' &&
       !progress.isDisconnected &&
       !peerStatus.repairing &&
-      peerStatus.rebuilding === undefined
+      !peerStatus.rebuilding
     )
   }
 }

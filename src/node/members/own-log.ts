@@ -20,7 +20,7 @@ type LogIdRenewalCause = { readonly why: string; readonly memberAhead?: string |
 
 export type OutdatedLogDetectorOptions = Pick<NodeContext, 'self' | 'name' | 'logger' | 'onFatal'> & {
   readonly replica: {
-    readonly status: Pick<RaftStatus, 'identity' | 'rebuilding' | 'role' | 'term'>
+    readonly status: Pick<RaftStatus, 'identity' | 'isRebuilding' | 'role' | 'term'>
     readonly raft: { readonly log: Pick<Log, 'configurations' | 'voters'> }
   }
   /** Gives the Raft log a new id: on the disk, in the Raft core, and in the handshake with peers. */
@@ -88,7 +88,7 @@ export class OutdatedLogDetector {
     if (role !== 'leader' || status.aheadOfTerm !== term || !this.#isSoleVoter) return
     // Ignore a member that itself runs on restored data, because it may have elected itself and committed
     // entries on its own.
-    if (status.rebuilding !== undefined || !countsAsMember(member, status.log)) return
+    if (status.rebuilding || !countsAsMember(member, status.log)) return
     const why = `The data directory is an older copy: ${member.id} has committed entries that it lacks.`
     this.#renewIdentity({ event: logEvents.logOlderCopy, why, memberAhead: member.id })
   }
@@ -115,15 +115,11 @@ export class OutdatedLogDetector {
   }
 
   #findEvidence({ index, members }: MembersAtIndex): OutdatedLogEvidence | undefined {
-    const { identity, rebuilding } = this.#options.replica.status
+    const { identity, isRebuilding } = this.#options.replica.status
     const ownMember = this.#ownMember(members)
     if (ownMember?.log === undefined) return undefined
     if (isRolledBack(ownMember, identity)) return olderCopyEvidence()
-    if (
-      rebuilding !== undefined ||
-      isRecordedLog(ownMember, identity) ||
-      this.#isLogRecordedAfter(index, identity)
-    )
+    if (isRebuilding || isRecordedLog(ownMember, identity) || this.#isLogRecordedAfter(index, identity))
       return undefined
     return outOfDateEvidence
   }

@@ -1,5 +1,5 @@
-// Sends this node's state to members that request a snapshot: the LevelDB files as they are, or rows to
-// members of earlier versions.
+// Sends this node's state to members that request a snapshot: the LevelDB files as they are, or rows to a
+// member that has no room for the files, or could not use them.
 
 import { messageOf } from '../../protocol/errors.ts'
 import type { MemberId } from '../../raft/types.ts'

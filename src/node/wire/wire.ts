@@ -36,6 +36,7 @@ import {
   readRaftMessage,
   type SenderAndReceiver,
   typeByteOfRaftMessage,
+  wideTrue,
   writeForwardBody,
   writeRaftBody,
 } from './wire-raft.ts'
@@ -123,7 +124,9 @@ export function encodePeerMessage(message: PeerMessage, senderAndReceiver: Sende
     default: {
       const { type, ...fields } = message
       const [typeByte, shape] = messagePackTypes[type]
-      return packMessage(typeByte, shape, withoutUndefined(fields))
+      const encodedFields =
+        message.type === 'status' && message.rebuilding ? { ...fields, rebuilding: wideTrue } : fields
+      return packMessage(typeByte, shape, withoutUndefined(encodedFields))
     }
   }
 }
@@ -164,7 +167,7 @@ function isSameAppend(one: Append, other: Append): boolean {
     one.prevIndex === other.prevIndex &&
     one.prevTerm === other.prevTerm &&
     one.commitIndex === other.commitIndex &&
-    one.since === other.since &&
+    one.isLogNamed === other.isLogNamed &&
     one.term === other.term
   )
 }
@@ -195,7 +198,9 @@ export function decodePeerMessage(bytes: Buffer, senderAndReceiver: SenderAndRec
   if (type === typeBytes.forward)
     return { type: 'forward', ...readBody(bytes, (reader) => readForward(reader, senderAndReceiver)) }
   for (const [name, [typeByte, shape]] of Object.entries(messagePackTypes)) {
-    if (typeByte === type) return { type: name, ...unpackMessage(bytes, shape) } as PeerMessage
+    if (typeByte !== type) continue
+    const fields = unpackMessage(bytes, shape)
+    return { type: name, ...fields, ...('rebuilding' in fields && { rebuilding: true }) } as PeerMessage
   }
   throw new WireError(`message type ${type}, which members do not send`)
 }

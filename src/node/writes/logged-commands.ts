@@ -104,8 +104,8 @@ function processKeyOf(peer: MemberId, incarnation: number): string {
 }
 
 /**
- * Sorts the number ranges and merges overlapping ones. They can overlap because leaders of an earlier version
- * logged duplicates.
+ * Sorts the number ranges and merges overlapping ones. They can overlap because a log may have a command
+ * twice.
  */
 function mergeNumberRanges(
   numberRanges: readonly CommandNumberRange[],

@@ -218,8 +218,7 @@ function encodeCursor(permit: Permit, request: RevertRequest, cursorPosition: Cu
     cursorPosition.plannedAtRevision,
     Number(cursorPosition.hasAuditEntry),
     asBuffer(cursorPosition.afterKey).toString('base64url'),
-    // Nodes of an earlier version do not accept a cursor with the growth of a dry run. So the growth is
-    // included only if there is any.
+    // Only a dry run has a growth.
     ...(cursorPosition.dryRunGrowth === noGrowth
       ? []
       : [cursorPosition.dryRunGrowth.keys, cursorPosition.dryRunGrowth.bytes]),

@@ -102,7 +102,7 @@ export function ownerOf(token: Token, commandVersion: number): Owner {
 
 /**
  * Encodes an owner for a row. If identity and team are equal, only the identity is stored. That is always so
- * before command version 8, so older members write the same bytes.
+ * before command version 8, so old entries still give the same bytes.
  */
 export function encodeOwner({ identity, team }: Owner): string {
   return team === identity ? identity : `${identity}\0${team}`

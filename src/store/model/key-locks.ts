@@ -1,10 +1,9 @@
 // Key locks keep a script's keys unchanged while the script runs. The node that evaluates the script asks the
 // leader to defer all other writes of these keys (`safety.md`, rule 30).
 //
-// A key lock must be harmless in a cluster with older members, so it has no command type of its own. The
-// request travels as a transaction without operations, under a token that no client can have. An older leader
-// logs that transaction, and every member refuses it. A leader that knows key locks logs
-// `noOpForAcceptedKeyLock` instead.
+// A key lock changes no state, so it has no command type of its own. The request travels as a transaction
+// without operations, under a token that no client can have. The leader logs `noOpForAcceptedKeyLock` instead.
+// An old log may have the request itself, which every member refuses.
 
 import type { Command } from './commands.ts'
 import type { EvaluateCommand } from './scripts.ts'

@@ -165,7 +165,7 @@ export function decodeTombstone(key: Uint8Array, value: Uint8Array): Tombstone {
   }
 }
 
-/** Converts an unfinished range delete of release 0.3.0 (`Meta.unfinished`) into a tombstone. */
+/** Converts an unfinished range delete of an old state (`Meta.unfinished`) into a tombstone. */
 export function tombstoneOfRemoval({ stamp, expiryCutoff, ranges }: StoredTombstone): Tombstone {
   return { deletion: stamp, expiryCutoff, ranges }
 }

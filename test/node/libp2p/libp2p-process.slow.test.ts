@@ -37,7 +37,14 @@ test('bounds the memory for a peer that stops reading, and serves it again when 
   const { parent, child, process: victim } = await withChild()
   victim.kill('SIGSTOP')
   const entries = [commandsEntry(1, 1_000_000)]
-  const body = { type: 'append', since: 0, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 } as const
+  const body = {
+    type: 'append',
+    isLogNamed: false,
+    term: 1,
+    prevIndex: 0,
+    prevTerm: 0,
+    commitIndex: 0,
+  } as const
   const before = process.memoryUsage().arrayBuffers
   let taken = 0
   const stopAt = performance.now() + 500
@@ -98,7 +105,7 @@ async function untilAnswered(parent: RecordingNode, child: RecordingNode): Promi
   await eventually('an answer', () => {
     parent.transport.send(
       child.id,
-      parent.raft(child, { type: 'heartbeat', since: 0, term: 1, round: 9, commitIndex: 0 }),
+      parent.raft(child, { type: 'heartbeat', isLogNamed: false, term: 1, round: 9, commitIndex: 0 }),
     )
     return parent.messages.length > before
   })

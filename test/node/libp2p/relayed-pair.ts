@@ -155,7 +155,7 @@ export class RelayedPair implements AsyncDisposable {
       const [from, to] = [this.#nodes[side], this.#nodes[otherSide[side]]]
       from.transport.send(
         to.id,
-        from.raft(to, { type: 'heartbeat', term: 1, since: 0, round: 1, commitIndex }),
+        from.raft(to, { type: 'heartbeat', term: 1, isLogNamed: false, round: 1, commitIndex }),
       )
       this.#sendAppend(side, { bytes: 8, commitIndex })
     }
@@ -166,7 +166,7 @@ export class RelayedPair implements AsyncDisposable {
     { bytes, commitIndex }: { readonly bytes: number; readonly commitIndex: number },
   ): void {
     const [from, to] = [this.#nodes[side], this.#nodes[otherSide[side]]]
-    const position = { term: 1, since: 0, prevIndex: 0, prevTerm: 0, commitIndex }
+    const position = { term: 1, isLogNamed: false, prevIndex: 0, prevTerm: 0, commitIndex }
     from.transport.send(
       to.id,
       from.raft(to, { type: 'append', ...position, entries: [commandsEntry(1, bytes)] }),

@@ -17,7 +17,7 @@ function configurationNaming(index: number, log: Partial<RecordedLogIdentity> | 
 }
 
 function setUp({
-  rebuilding = undefined as number | undefined,
+  isRebuilding = false,
   configurations = [configurationNaming(1, {})],
   voters = ['a', 'b', 'c'],
 } = {}) {
@@ -26,7 +26,7 @@ function setUp({
     self: 'a',
     name: (peer) => peer,
     replica: {
-      status: { identity, rebuilding, role: 'leader', term: 2 },
+      status: { identity, isRebuilding, role: 'leader', term: 2 },
       raft: { log: { configurations, voters } },
     },
     renewLogIdentity: async () => void seen.renewals++,
@@ -56,7 +56,7 @@ it.each([
 )
 
 it.each([
-  ['waits to be admitted', { rebuilding: 1 }],
+  ['waits to be admitted', { isRebuilding: true }],
   ['is named by a later, uncommitted configuration', { configurations: [configurationNaming(6, {})] }],
 ])(
   "a node does not reset its new Raft log's id again while the committed configuration still lists its old log: the new log %s",
@@ -70,7 +70,7 @@ it.each([
 it.each([
   ['is ahead of the voter in the current term', {}, 1],
   ['was ahead of the leader of an earlier term', { aheadOfTerm: 1 }, 0],
-  ['is not admitted', { rebuilding: 1 }, 0],
+  ['is not admitted', { rebuilding: true }, 0],
   ['is an older copy itself', { log: { ...identity, starts: 2 } }, 0],
 ])(
   'the only voter treats its log as an old copy only if a read replica with a valid log is ahead of it: the replica %s',

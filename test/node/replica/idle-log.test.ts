@@ -39,7 +39,7 @@ describe('the log of an idle node', () => {
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 3 })
       const victim = cluster.ids.find((id) => id !== cluster.node('n1').cluster().leader) ?? ''
-      const rebuilding = () => cluster.node(victim).status?.rebuilding
+      const isRebuilding = () => cluster.node(victim).status?.isRebuilding
       await cluster.set(victim, 'last', 'the very last one')
       await untilConfirmed(cluster, victim)
       await cluster.losePower(victim)
@@ -48,7 +48,7 @@ describe('the log of an idle node', () => {
       // Remove the state, because its applied index would reveal the corruption too.
       await cluster.disk(victim).removeDirectory('/data/state-0')
       await cluster.start(victim)
-      expect(rebuilding()).toBeTypeOf('number')
+      expect(isRebuilding()).toBe(true)
       await cluster.ready()
       expect(await cluster.get(victim, 'last')).toBe('the very last one')
     }),

@@ -9,7 +9,16 @@ const link = { from: 'peer-1', to: 'peer-2' }
 
 describe('entries in transit', () => {
   const appendOf = (entries: readonly Entry[]): Message => {
-    return { ...link, type: 'append', since: 5, term: 9, prevIndex: 0, prevTerm: 0, commitIndex: 0, entries }
+    return {
+      ...link,
+      type: 'append',
+      isLogNamed: true,
+      term: 9,
+      prevIndex: 0,
+      prevTerm: 0,
+      commitIndex: 0,
+      entries,
+    }
   }
   const commands = (index: number, bytes: number): Entry => {
     return { type: 'commands', index, term: 9, data: Buffer.alloc(bytes, index) }
@@ -21,7 +30,7 @@ describe('entries in transit', () => {
     const other = { from: link.from, to: 'another' }
     for (const [change, isSame] of [
       [{}, true],
-      [{ since: 6 }, false],
+      [{ isLogNamed: false }, false],
       [{ term: 10 }, false],
       [{ commitIndex: 1 }, false],
       [{ entries: all.slice(0, 2) }, false],

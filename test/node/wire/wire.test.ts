@@ -71,7 +71,16 @@ const append = fc
       }
       return { type: 'configuration', ...position, configuration: { members: [member] } }
     })
-    return { ...link, type: 'append', since: 5, term, prevIndex, prevTerm, commitIndex, entries }
+    return {
+      ...link,
+      type: 'append',
+      isLogNamed: term % 2 === 0,
+      term,
+      prevIndex,
+      prevTerm,
+      commitIndex,
+      entries,
+    }
   })
 
 const coreMessage: fc.Arbitrary<Message> = fc.oneof(
@@ -98,8 +107,15 @@ const coreMessage: fc.Arbitrary<Message> = fc.oneof(
     }),
   ),
   core(fc.record({ type: fc.constant('commit'), commitIndex: uint53 })),
-  core(fc.record({ type: fc.constant('heartbeat'), since: uint53, round: uint53, commitIndex: uint53 })),
-  core(fc.record({ type: fc.constant('snapshotNeeded'), since: uint53, index: uint53 })),
+  core(
+    fc.record({
+      type: fc.constant('heartbeat'),
+      isLogNamed: fc.boolean(),
+      round: uint53,
+      commitIndex: uint53,
+    }),
+  ),
+  core(fc.record({ type: fc.constant('snapshotNeeded'), isLogNamed: fc.boolean(), index: uint53 })),
   core(fc.record({ type: fc.constant('heartbeatAnswer'), round: uint53 })),
   core(fc.record({ type: fc.constant('readIndex'), id: uint53 })),
   core(
@@ -201,7 +217,7 @@ const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
       redis: shortText,
       commandVersion: uint53,
       configurationIndex: uint53,
-      rebuilding: uint53,
+      rebuilding: fc.constant(true as const),
       repairing: fc.boolean(),
       disk: fc.record({
         isSick: fc.boolean(),
@@ -335,7 +351,7 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
   [
     {
       type: 'append',
-      since: 1,
+      isLogNamed: true,
       prevIndex: 299,
       prevTerm: 4,
       commitIndex: 298,
@@ -345,7 +361,7 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
         { type: 'configuration', index: 302, term: 5, configuration: { members: [] } },
       ],
     },
-    `04 0100000000000000 2b01000000000000 0400000000000000 2a01000000000000 03000000
+    `04 ffffffffffff1f00 2b01000000000000 0400000000000000 2a01000000000000 03000000
      01 ac02 05 | 02 ad02 05 02 6869 | 03 ae02 05 0e 7b226d656d62657273223a5b5d7d`,
   ],
   [{ type: 'appended', matchIndex: 302 }, '05 2e01000000000000'],
@@ -354,8 +370,8 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
     '06 2b01000000000000 0201000000000000 0300000000000000',
   ],
   [
-    { type: 'heartbeat', since: 1, round: 9, commitIndex: 298 },
-    '07 0100000000000000 0900000000000000 2a01000000000000',
+    { type: 'heartbeat', isLogNamed: true, round: 9, commitIndex: 298 },
+    '07 ffffffffffff1f00 0900000000000000 2a01000000000000',
   ],
   [{ type: 'heartbeatAnswer', round: 9 }, '08 0900000000000000'],
   [{ type: 'readIndex', id: 2 ** 40 + 1 }, '09 0100000000010000'],
@@ -367,7 +383,7 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
   ],
   [{ type: 'timeoutNow' }, '0b'],
   [{ type: 'commit', commitIndex: 302 }, '0c 2e01000000000000'],
-  [{ type: 'snapshotNeeded', since: 1, index: 298 }, '0d 0100000000000000 2a01000000000000'],
+  [{ type: 'snapshotNeeded', isLogNamed: true, index: 298 }, '0d ffffffffffff1f00 2a01000000000000'],
 ]
 
 describe('messages between members', () => {
@@ -488,7 +504,7 @@ describe('messages between members', () => {
     const valid: Message = {
       ...link,
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       term: 3,
       prevIndex: 5,
       prevTerm: 1,
@@ -513,11 +529,18 @@ describe('messages between members', () => {
   })
 
   test('a heartbeat takes 34 bytes on the wire, and an append 46 bytes plus its entries', () => {
-    const heartbeat: Message = { ...link, type: 'heartbeat', since: 0, term: 1, round: 2, commitIndex: 3 }
+    const heartbeat: Message = {
+      ...link,
+      type: 'heartbeat',
+      isLogNamed: false,
+      term: 1,
+      round: 2,
+      commitIndex: 3,
+    }
     const empty: Message = {
       ...link,
       type: 'append',
-      since: 0,
+      isLogNamed: false,
       term: 1,
       prevIndex: 2,
       prevTerm: 1,

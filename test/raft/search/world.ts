@@ -181,6 +181,6 @@ function traced(world: World, line: () => string): World {
 function describe({ id, status, terms, configuration }: Replica): string {
   const members = configuration.members.map(({ peer, voter }) => (voter ? peer : `(${peer})`)).join('')
   const log = terms.map((term, at) => `${at + 1}/${term}`).join(' ') || 'empty'
-  const role = status.rebuilding === undefined ? status.role : 'not admitted'
+  const role = status.isRebuilding ? 'not admitted' : status.role
   return `    ${id} is ${role} in term ${status.term}, log ${log}, committed ${status.commitIndex}, members ${members}`
 }

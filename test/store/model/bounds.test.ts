@@ -71,7 +71,7 @@ describe('the largest value that can be configured', () => {
           from: 'p'.repeat(52),
           to: 'q'.repeat(52),
           term: 2,
-          since: 0,
+          isLogNamed: true,
           prevIndex: 1,
           prevTerm: 1,
           commitIndex: 1,

@@ -339,15 +339,6 @@ it('a duplicate process on a copy may acknowledge writes that its original lacks
     expect(cluster.counts.get('runs that lose acknowledged writes')).toBe(1)
   }))
 
-it.each([
-  { upgradeAfter: 0.5, upgradeHeldFor: 2, hasIncident: false },
-  { upgradeAfter: 0.5, upgradeHeldFor: 0.8, hasIncident: true },
-  { upgradeAfter: undefined, upgradeHeldFor: 2, hasIncident: true },
-])('only a cluster that gets command version 9 has an incident: %j', ({ hasIncident, ...upgrade }) => {
-  const { incident } = planOf(1, { plan: { ...upgrade, incident: 'a twin on a copy' } })
-  expect(incident !== undefined).toBe(hasIncident)
-})
-
 it('the operator repeats a recovery that was refused because of a removed node', () =>
   play(3, async ({ cluster, commands, settle }) => {
     const { leader, machines, network, world } = cluster

@@ -108,8 +108,8 @@ export type Plan = {
    */
   readonly injectsAtEvents: boolean
   /**
-   * If set, the members run a version that does not name their logs, and are upgraded after this fraction of
-   * the fault phase.
+   * If set, the cluster begins at an old command version, with logs that no configuration names. It may rise
+   * after this fraction of the fault phase.
    */
   readonly upgradeAfter: number | undefined
   /**
@@ -235,17 +235,7 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     }
     return known
   }
-  return withoutEarlyIncident({ ...plan, ...swarm?.plan, ...focus.plan, faultFrequency })
-}
-
-/**
- * A cluster that holds its upgrade from command version 8 to the end of the run never gets version 9. Trivet
- * promises nothing for an incident before that version.
- */
-function withoutEarlyIncident(plan: Plan): Plan {
-  const { upgradeAfter, upgradeHeldFor = 0, incident = '' } = plan
-  const isEarly = upgradeAfter !== undefined && upgradeHeldFor > 1 && incidents.has(incident)
-  return isEarly ? { ...plan, incident: undefined } : plan
+  return withoutImpossibleHold({ ...plan, ...swarm?.plan, ...focus.plan, faultFrequency })
 }
 
 /** The faults that change a member's data, identity or time. */
@@ -275,7 +265,7 @@ const disruptions = [
   'clock jump',
   'replace member',
   'remove member',
-  'leaders of an earlier version',
+  'hasty resends',
 ]
 
 /**
@@ -339,4 +329,9 @@ function nameHash(name: string): number {
   let hash = 0x811c9dc5
   for (const character of name) hash = Math.imul(hash ^ (character.codePointAt(0) ?? 0), 0x01000193)
   return hash
+}
+
+/** A node refuses to hold an upgrade from an old command version, so no plan has both. */
+function withoutImpossibleHold(plan: Plan): Plan {
+  return plan.upgradeAfter === undefined ? plan : { ...plan, upgradeHeldFor: undefined }
 }

@@ -112,7 +112,10 @@ async function connected(options: MemoryNetworkOptions) {
 }
 
 function say(from: RecordingNode, to: RecordingNode, round: number): void {
-  from.transport.send(to.id, from.raft(to, { type: 'heartbeat', since: 0, term: 1, round, commitIndex: 0 }))
+  from.transport.send(
+    to.id,
+    from.raft(to, { type: 'heartbeat', isLogNamed: false, term: 1, round, commitIndex: 0 }),
+  )
 }
 
 function rounds(of: RecordingNode): number[] {

@@ -1,6 +1,6 @@
-// Finishes a range delete that release 0.3.0 left incomplete when it stopped. That release removed the rows
-// in several batches, and listed the ranges in the metadata row until the last batch. This code removes the
-// remaining rows before anything is read or applied.
+// Finishes a range delete that a stored state has only in part. Before command version 9, the rows could be
+// removed in several batches, and the metadata row listed the ranges until the last one. The remaining rows
+// would come back as keys, so this code removes them before anything is read or applied.
 
 import type { Clock } from '../../../runtime/clock.ts'
 import { TimeSlice } from '../../../runtime/yielding.ts'

@@ -1,5 +1,5 @@
 // Computes the metadata fields that a delete changes before command version 9. The digest covers these
-// fields, so the results must match release 0.3.0.
+// fields, and a repair applies old entries again, so the results must never change.
 //
 // Before version 9 there are no tombstones: each range delete removes all its rows before the next command.
 
@@ -10,8 +10,8 @@ const removedKeysPerMs = 5
 const deleteCostParameters = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
 /**
- * Computes the legacy field `Meta.checkpointAfter` for a command that has deleted these ranges. Only release
- * 0.3.0 acts on the field, but the digest covers it.
+ * Computes the legacy field `Meta.checkpointAfter` for a command that has deleted these ranges. No rule
+ * reads the field, but the digest covers it.
  */
 export function nextCheckpointAfter(
   currentValue: number | undefined,

@@ -1,4 +1,5 @@
-// Rotates a token as command versions before 9 do.
+// Rotates a token as command versions before 9 do. An old entry must give the same digest when a start or a
+// repair applies it again.
 
 import { maxExpiryTime } from '../../model/bounds.ts'
 import type { CommandOf } from '../../model/commands.ts'
@@ -18,7 +19,7 @@ export function rotateWithSeparateSecretRow(
 ): AdminDecision {
   const { token, tokens, time, commandVersion } = state
   // A rotation without an overlap keeps no old secret, and so adds no row. From the feature `identities` on,
-  // such a rotation skips the limit check. Older members always check, and all members must decide alike.
+  // such a rotation skips the limit check. Entries before that feature were checked, and keep their outcome.
   if (overlap > 0 || !supports(commandVersion, 'identities')) {
     const refusal = refuseNewSecret(existingToken, isAdmin(token) ? 'admin' : 'rotation', state)
     if (refusal !== undefined) return { outcome: refusal }

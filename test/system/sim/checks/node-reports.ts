@@ -45,20 +45,11 @@ export function isDefect(error: unknown): boolean {
 
 export class NodeReports {
   readonly #cluster: Cluster
-  readonly #isUpgraded: boolean
-  /**
-   * Whether each node may renew its log identity without a fault. During an upgrade, a log that is not
-   * admitted draws a new id at its start. An admission by incarnation then admits the log, although the
-   * cluster names the earlier id.
-   */
-  readonly #mayRenew = new Map<Machine, boolean>()
   /** For each machine, the finding that made its process exit, and the number of that start. */
   readonly #fatal = new Map<Machine, { readonly finding: Finding; readonly starts: number }>()
 
-  /** `isUpgraded` is true if the cluster begins with a command version before 9. */
-  constructor(cluster: Cluster, { isUpgraded }: { readonly isUpgraded: boolean }) {
+  constructor(cluster: Cluster) {
     this.#cluster = cluster
-    this.#isUpgraded = isUpgraded
   }
 
   /** The finding that has stopped the node, unless the node was restarted since. */
@@ -68,9 +59,6 @@ export class NodeReports {
   }
 
   logged(machine: Machine, sentence: string, event: LogEvent | undefined): void {
-    if (event === logEvents.takingPart) {
-      this.#mayRenew.set(machine, this.#isUpgraded && machine.disk.hasFile('/data/rebuilding'))
-    }
     const broken = this.#cluster.observer.hasStoppedChecks ? undefined : this.#brokenBy(machine, event)
     if (broken !== undefined) this.#cluster.observer.reportViolation(broken, `${machine.id}: ${sentence}`)
     const happening = happenings.get(event)
@@ -86,7 +74,7 @@ export class NodeReports {
     if (corruptionEvents.has(event) && !machine.hadDataFault)
       return 'damage is found only where there is some'
     const isRenewal = event === logEvents.logOlderCopy || event === logEvents.logOutOfDate
-    if (isRenewal && !dataFaults.has(machine) && this.#mayRenew.get(machine) !== true) {
+    if (isRenewal && !dataFaults.has(machine)) {
       return 'a sound log keeps its identity (rule 7)'
     }
     return machine.hasRepaired && !machine.hadDataFault

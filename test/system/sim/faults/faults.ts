@@ -35,7 +35,7 @@ import {
   bridge,
   changeNetworkConditions,
   cutOneWay,
-  emulateOlderLeaders,
+  hastenResends,
   healLinks,
   isolate,
   split,
@@ -86,7 +86,7 @@ export const faults: readonly Fault[] = [
   // ── the network ────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'weather', weight: 6, act: changeNetworkConditions },
   { name: 'stall', weight: 3, act: stall },
-  { name: 'leaders of an earlier version', weight: 8, act: emulateOlderLeaders },
+  { name: 'hasty resends', weight: 8, act: hastenResends },
   { name: 'heal links', weight: 8, act: healLinks },
   { name: 'isolate', weight: 4, act: isolate },
   { name: 'split', weight: 2, act: split },

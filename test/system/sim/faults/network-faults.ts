@@ -26,14 +26,14 @@ export function stall({ network, world }: Cluster, random: Random): string {
 }
 
 /**
- * Until the cluster is healed, leaders respond like leaders of an earlier version during a rolling upgrade.
+ * Until the cluster is healed, followers forward commands again that a log may already have.
  */
-export function emulateOlderLeaders(cluster: Cluster): string | undefined {
+export function hastenResends(cluster: Cluster): string | undefined {
   const { network, world } = cluster
-  if (network.conditions.emulatesOlderLeaders === true) return undefined
-  network.change({ emulatesOlderLeaders: true })
+  if (network.conditions.hastensResends === true) return undefined
+  network.change({ hastensResends: true })
   const look = () => {
-    if (cluster.isHealed) network.change({ emulatesOlderLeaders: false })
+    if (cluster.isHealed) network.change({ hastensResends: false })
     else world.after(100, look)
   }
   look()

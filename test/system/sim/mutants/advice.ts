@@ -49,7 +49,7 @@ export const advice: readonly Mutant[] = [
     edits: [
       {
         file: 'node/members/members.ts',
-        find: 'return rebuilding !== undefined && !this.#allowedMembers.some(({ peer }) => peer === leader)',
+        find: 'return isRebuilding && !this.#allowedMembers.some(({ peer }) => peer === leader)',
         replace: 'return false',
       },
       {

@@ -9,7 +9,7 @@ export const commands: readonly Mutant[] = [
     'store/apply/apply.ts',
     "if (deduplicationStatus?.type === 'decided') return",
     "if (deduplicationStatus?.type === 'past') return",
-    withFaults(['leaders of an earlier version', 'transfer', 'break connection', 'weather']),
+    withFaults(['hasty resends', 'transfer', 'break connection', 'weather']),
   ),
   {
     name: 'forgets what commands came to when the leader changes',
@@ -32,7 +32,7 @@ export const commands: readonly Mutant[] = [
         this.#logTime = Math.max(`,
       },
     ],
-    focus: withFaults(['leaders of an earlier version', 'transfer', 'depose', 'heal links'], {
+    focus: withFaults(['hasty resends', 'transfer', 'depose', 'heal links'], {
       delay: { min: 5, max: 15 },
     }),
   },

@@ -42,8 +42,8 @@ export const identity: readonly Mutant[] = [
   mutantOf(
     'votes again as soon as it has caught up after the loss of its log',
     'raft/term-and-vote.ts',
-    'if (isAdmitted) this.#rebuilding = undefined',
-    'if (isAdmitted || this.#log.commitIndex === this.#log.lastIndex) this.#rebuilding = undefined',
+    'if (isAdmitted) this.#isRebuilding = false',
+    'if (isAdmitted || this.#log.commitIndex === this.#log.lastIndex) this.#isRebuilding = false',
     withFaults(['bit flip in log', 'crash'], { ...calm, upgradeAfter: 1 }),
   ),
   mutantOf(

@@ -1,0 +1,71 @@
+// Keeps this node apart from members that are too old to share a cluster with it (`safety.md`, rule 21).
+//
+// The node exchanges only statuses with such a member. It does not exit, because one old member could then
+// stop a whole new cluster. So the first new node among old ones does not become ready, the others serve on,
+// and that node can go back.
+
+import type { Member, MemberId } from '../../raft/types.ts'
+import { isOlderRelease } from '../../runtime/version.ts'
+import { previousCommandVersion, supports } from '../../store/model/features.ts'
+import type { NodeContext } from '../context.ts'
+import { ignoredMemberAlarm } from '../diagnosis/too-old.ts'
+import type { StatusMessage } from '../transport.ts'
+
+/** The oldest release whose nodes may run beside this one. */
+const oldestPeerRelease = '0.6.0'
+
+type OldMembersOptions = Pick<NodeContext, 'self' | 'name'> & {
+  /** The member as the newest configuration records it. */
+  readonly member: (peer: MemberId) => Member | undefined
+}
+
+export class OldMembers {
+  readonly #options: OldMembersOptions
+  /** For each connected peer that has sent a status, why it is too old; false if it is not. */
+  readonly #verdicts = new Map<MemberId, string | false>()
+
+  constructor(options: OldMembersOptions) {
+    this.#options = options
+  }
+
+  get alarms(): readonly string[] {
+    return [...this.#verdicts].flatMap(([peer, why]) =>
+      why === false ? [] : [ignoredMemberAlarm(this.#options.name(peer), why)],
+    )
+  }
+
+  /**
+   * Whether this node must neither send the peer anything but its status, nor act on its messages.
+   *
+   * A member that last ran without log ids is ignored until its status shows another release. It would store
+   * a configuration without those ids, so a single append would make its log differ from the others'.
+   */
+  isIgnored(peer: MemberId): boolean {
+    const verdict = this.#verdicts.get(peer)
+    if (verdict !== undefined) return verdict !== false
+    const member = this.#options.member(peer)
+    return member !== undefined && !supports(member.commandVersion, 'namedLogs')
+  }
+
+  /** Whether an ignored peer has shown that it runs. Undefined for a peer that is not ignored. */
+  stateOf(peer: MemberId): 'running' | 'silent' | undefined {
+    if (peer === this.#options.self || !this.isIgnored(peer)) return undefined
+    return this.#verdicts.has(peer) ? 'running' : 'silent'
+  }
+
+  /** `versionInUse` counts too, because a member that holds an upgrade may be behind in the log. */
+  onStatus(
+    peer: MemberId,
+    { version, holdUpgrade, commandVersion }: StatusMessage,
+    versionInUse: number,
+  ): void {
+    const isHeldTooLow =
+      holdUpgrade === true && Math.max(commandVersion, versionInUse) < previousCommandVersion
+    if (isOlderRelease(version, oldestPeerRelease)) this.#verdicts.set(peer, `runs ${version}`)
+    else this.#verdicts.set(peer, isHeldTooLow && `holds the cluster at command version ${commandVersion}`)
+  }
+
+  onDisconnected(peer: MemberId): void {
+    this.#verdicts.delete(peer)
+  }
+}
