@@ -171,9 +171,6 @@ export function publishedSections(
     `Three nodes of each system share one machine (${loads.facts['processor']}), with fsync on.`,
     'For the first four rows, the benchmark imitates a network: it adds 2 ms to each round trip between nodes.',
     'The other rows have no added delay. Each figure is the median of several runs.',
-    failoverVersion === version
-      ? `All rows were measured with ${version}.`
-      : `The rows about the leader were measured with ${failoverVersion}, and the others with ${version}.`,
     ...(summaryTable.includes('inconclusive')
       ? ['_Inconclusive_ means that the runs varied so much that the results of the two systems overlap.']
       : []),

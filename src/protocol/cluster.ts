@@ -103,7 +103,7 @@ export const ClusterDescription = Type.Object(
     findings: Type.Optional(Type.Array(Finding)),
     /** The ten fullest quotas and limits above 90% that the token may know. Absent if there is none. */
     nearLimits: Type.Optional(Type.Array(NearLimit)),
-    /** Absent from nodes up to 0.4.0. */
+    /** The state of an upgrade, and whether the way back is open. */
     upgrade: Type.Optional(UpgradeDescription),
   },
   { title: 'ClusterDescription', description: 'The cluster as this node sees it' },
