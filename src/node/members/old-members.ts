@@ -4,6 +4,7 @@
 // stop a whole new cluster. So the first new node among old ones does not become ready, the others serve on,
 // and that node can go back.
 
+import type { Raft } from '../../raft/raft.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
 import { isOlderRelease } from '../../runtime/version.ts'
 import { previousCommandVersion, supports } from '../../store/model/features.ts'
@@ -11,8 +12,13 @@ import type { NodeContext } from '../context.ts'
 import { ignoredMemberAlarm } from '../diagnosis/too-old.ts'
 import type { StatusMessage } from '../transport.ts'
 
-/** The oldest release whose nodes may run beside this one. */
-const oldestPeerRelease = '0.6.0'
+/**
+ * The oldest release whose nodes may run beside this one. In a cluster below the previous command version,
+ * earlier leaders may name no logs, and then this node could take no writes.
+ */
+const oldestPeerRelease = { inOldCluster: '0.8.0', otherwise: '0.6.0' } as const
+
+type Replica = { readonly commandVersion: number; readonly raft: Pick<Raft, 'log'> }
 
 type OldMembersOptions = Pick<NodeContext, 'self' | 'name'> & {
   /** The member as the newest configuration records it. */
@@ -53,16 +59,14 @@ export class OldMembers {
     return this.#verdicts.has(peer) ? 'running' : 'silent'
   }
 
-  /** `versionInUse` counts too, because a member that holds an upgrade may be behind in the log. */
-  onStatus(
-    peer: MemberId,
-    { version, holdUpgrade, commandVersion }: StatusMessage,
-    versionInUse: number,
-  ): void {
-    const isHeldTooLow =
-      holdUpgrade === true && Math.max(commandVersion, versionInUse) < previousCommandVersion
-    if (isOlderRelease(version, oldestPeerRelease)) this.#verdicts.set(peer, `runs ${version}`)
-    else this.#verdicts.set(peer, isHeldTooLow && `holds the cluster at command version ${commandVersion}`)
+  onStatus(peer: MemberId, { version, configurationIndex }: StatusMessage, replica: Replica): void {
+    const { commandVersion } = replica
+    // A node that lacks a configuration may not know the version in use, and must be able to catch up.
+    const isBehind = replica.raft.log.configuration.index < configurationIndex
+    const isOldCluster = commandVersion < previousCommandVersion && !isBehind
+    const oldestRelease = isOldCluster ? oldestPeerRelease.inOldCluster : oldestPeerRelease.otherwise
+    const why = `runs ${version} at command version ${commandVersion}`
+    this.#verdicts.set(peer, isOlderRelease(version, oldestRelease) && why)
   }
 
   onDisconnected(peer: MemberId): void {

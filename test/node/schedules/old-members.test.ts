@@ -6,7 +6,7 @@ import type { StatusMessage } from '../../../src/node/transport.ts'
 import { commandVersion, previousCommandVersion } from '../../../src/store/model/features.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { empty, makeLeader, startNodes, startScheduleCluster, write } from './steps.ts'
+import { copyAtRestart, empty, makeLeader, startNodes, startScheduleCluster, write } from './steps.ts'
 
 const settleMs = 6000
 const steps = 'stop all nodes and start them with this version, or first finish an upgrade to 0.7.7'
@@ -23,7 +23,7 @@ function disguise(cluster: SimulatedCluster, ids: readonly string[], changes: Pa
       if (message.type !== 'status' || !peers.includes(from)) return
       const original = originals.get(message) ?? { ...message }
       originals.set(message, original)
-      Object.assign(message, { holdUpgrade: undefined }, original, !peers.includes(to) && changes)
+      Object.assign(message, original, !peers.includes(to) && changes)
     },
   })
   return received
@@ -32,13 +32,14 @@ function disguise(cluster: SimulatedCluster, ids: readonly string[], changes: Pa
 const findingsAt = (cluster: SimulatedCluster, id: string) => cluster.node(id).cluster().findings ?? []
 
 it.each([
-  ['runs 0.5.0', { version: '0.5.0' }],
-  ['holds the cluster at command version 9', { holdUpgrade: true, commandVersion: 9 }],
-] as const)('a node among members of which each %s names the upgrade, and no recovery', (why, changes) =>
+  ['0.5.0', previousCommandVersion],
+  ['0.7.7', previousCommandVersion - 1],
+])('a node among members of %s at command version %i names the upgrade, and no recovery', (version, inUse) =>
   inVirtualTime(async () => {
-    await using cluster = await startScheduleCluster({ commandVersion: 9 })
+    await using cluster = await startScheduleCluster({ commandVersion: inUse })
+    const why = `runs ${version} at command version ${inUse}`
     await cluster.crash('n1')
-    disguise(cluster, ['n2', 'n3'], changes)
+    disguise(cluster, ['n2', 'n3'], { version })
     await cluster.start('n1')
     await delay(settleMs)
     expect(
@@ -53,18 +54,31 @@ it.each([
   })(),
 )
 
-it.each([
-  { version: '0.6.0' },
-  { version: '0.10.0' },
-  { holdUpgrade: true, commandVersion: previousCommandVersion - 1 },
-] as const)('a cluster at the previous command version accepts a member with the status %j', (changes) =>
+it.each([{ version: '0.6.0' }, { version: '0.10.0' }] as const)(
+  'a cluster at the previous command version accepts a member with the status %j',
+  (changes) =>
+    inVirtualTime(async () => {
+      await using cluster = await startScheduleCluster({ commandVersion: previousCommandVersion })
+      disguise(cluster, ['n3'], changes)
+      await delay(settleMs)
+      await cluster.set('n3', 'key', 'v')
+      expect(findingsAt(cluster, 'n1')).toEqual([])
+    })(),
+)
+
+it(
+  'a node that has missed the end of an upgrade catches up from members of 0.7.7',
   inVirtualTime(async () => {
-    await using cluster = await startScheduleCluster({ commandVersion: previousCommandVersion })
-    disguise(cluster, ['n3'], changes)
+    await using cluster = await startScheduleCluster({ commandVersion: 8 })
+    const putBack = await copyAtRestart(cluster, 'n1')
+    cluster.network.change({ commandVersion: undefined })
     await delay(settleMs)
-    await cluster.set('n3', 'key', 'v')
-    expect(findingsAt(cluster, 'n1')).toEqual([])
-  })(),
+    await putBack()
+    disguise(cluster, ['n2', 'n3'], { version: '0.7.7' })
+    await cluster.start('n1')
+    await write(cluster, 'n1', 'key')
+    expect(cluster.node('n1').commandVersion).toBe(commandVersion)
+  }),
 )
 
 it(
