@@ -1,7 +1,6 @@
 // The dialog that reverts the keys under a prefix to an earlier revision or time.
 
 import { useState } from 'preact/hooks'
-import type { RevertResult } from '../../../sdk/index.ts'
 import { Field } from '../../field.tsx'
 import { useSession } from '../../session.ts'
 import { UndoDialog } from './undo-dialog.tsx'
@@ -30,14 +29,13 @@ export function RevertDialog({
   const [by, setBy] = useState(initialFields.by)
   const selection = { prefix, all: prefix === '', ...(by.trim() !== '' && { by: by.trim() }) }
   return (
-    <UndoDialog<RevertResult>
+    <UndoDialog
       {...dialogProps}
       title={`Revert keys in ${store}`}
       submitLabel="Revert"
-      run={(options, plan) =>
-        client
-          .store(store)
-          .revert({ ...options, ...selection, to: plan?.to ?? pointOf(to.trim()), asOf: plan?.asOf })
+      makePlan={(options) => client.store(store).revert({ ...options, ...selection, to: pointOf(to.trim()) })}
+      execute={(options, plan) =>
+        client.store(store).revert({ ...options, ...selection, to: plan.to, asOf: plan.asOf })
       }
       describeNextStep={({ asOf }) =>
         `To undo this revert, revert the changes by ${me.principal.name} to revision ${asOf}.`

@@ -20,8 +20,9 @@ import { useSession } from '../../session.ts'
 type Props<Result> = {
   readonly title: string
   readonly submitLabel: string
-  /** Performs the dry run if `plan` is undefined, and otherwise executes that plan. */
-  readonly run: (options: UndoOptions, plan: Result | undefined) => Promise<Result>
+  /** Performs the dry run. */
+  readonly makePlan: (options: UndoOptions) => Promise<Result>
+  readonly execute: (options: UndoOptions, plan: Result) => Promise<unknown>
   readonly describeNextStep?: (plan: Result) => string
   readonly close: () => void
   /** The input fields. Editing any of them discards the plan. */
@@ -40,7 +41,8 @@ const maxExamples = 100
 export function UndoDialog<Result extends UndoCounts>({
   title,
   submitLabel,
-  run,
+  makePlan,
+  execute,
   describeNextStep,
   close,
   children,
@@ -67,8 +69,9 @@ export function UndoDialog<Result extends UndoCounts>({
     aborter.current = new AbortController()
     const { signal } = aborter.current
     try {
-      const result = await run({ dryRun: isDryRun, includeExpired, signal, onProgress }, plan)
-      if (isDryRun) setPlan(result)
+      const options = { dryRun: isDryRun, includeExpired, signal, onProgress }
+      if (isDryRun) setPlan(await makePlan(options))
+      else await execute(options, plan)
       setState(isDryRun ? 'idle' : 'done')
     } catch (error) {
       const cause = signal.aborted ? 'Stopped.' : errorMessage(error, { isSafeToRepeat: true })

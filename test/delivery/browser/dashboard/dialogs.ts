@@ -1,9 +1,13 @@
 // Tests that a dialog does what it has shown, and overwrites nothing that the user has not seen.
 
+import { readFile } from 'node:fs/promises'
 import type { Page } from 'playwright-core'
 import { expect, it } from 'vitest'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { checkAccessibility, client, dialogButton, holdRequests, nodes, openRoute, paste } from './session.ts'
+
+/** Its store `carts` has the keys `eu/grüße`, `eu/until` and `us/1`. */
+const backupFile = `${import.meta.dirname}/../../../compatibility/fixtures/0.1.0.backup`
 
 function pressInRow(page: Page, row: string, label: string): Promise<void> {
   return page.getByRole('row', { name: row }).getByRole('button', { name: label }).click()
@@ -51,6 +55,30 @@ export function dialogTests(): void {
     await page.getByLabel('Default TTL').fill('5m')
     await dialogButton('Save', page).click()
     await page.getByRole('row', { name: /^orders .* 5m 30d/ }).waitFor()
+  })
+
+  it.each([
+    { name: 'keeping', keepsKeys: true, submit: 'Restore 1 key' },
+    { name: 'overwriting', keepsKeys: false, submit: 'Restore 2 keys' },
+  ])('a restore that is $name existing keys skips those deleted since its plan', async (restore) => {
+    await using admin = await client()
+    await admin.createStore({ name: restore.name })
+    const store = admin.store(restore.name)
+    await store.restore(await readFile(backupFile), { from: 'carts', prefix: 'eu/' })
+    await store.set('eu/grüße', 'differs from the backup')
+    const page = await openRoute(`keys/${restore.name}`)
+    await page.getByRole('button', { name: 'Restore from backup' }).click()
+    await page.getByLabel('Backup file').setInputFiles(backupFile)
+    await page.getByLabel('Store in the backup').fill('carts')
+    await page.getByLabel('Keep keys that exist').setChecked(restore.keepsKeys)
+    await dialogButton('Show plan', page).click()
+    await dialogButton(restore.submit, page).waitFor()
+    await store.deleteRange({ prefix: 'eu/' })
+    await dialogButton(restore.submit, page).click()
+    await dialogButton('Close', page).waitFor()
+    const entries = await Array.fromAsync(store.entries())
+    expect(entries.map(({ key }) => key)).toEqual(['us/1'])
+    await page.getByText('2 keys skipped: changed meanwhile').waitFor()
   })
 
   it('the conflict view shows a change at the end of a long value without scrolling', async () => {
