@@ -31,6 +31,8 @@ export function AuditPage({
       const knownAction = auditActions.find((name) => name === action)
       if (action !== '' && knownAction === undefined)
         throw new Error(`There is no action ${action}: choose one from the list.`)
+      if (!/^([1-9]\d*)?$/.test(before))
+        throw new Error(`There is no entry ${before}: choose Newest entries.`)
       return client.audit({
         action: knownAction,
         by: by || undefined,

@@ -52,6 +52,8 @@ export function auditSentence({
       ...withReadableTokenType(details),
     }),
   )
+  // The empty prefix is the whole store, which the sentence names anyway.
+  if (unusedDetails.get('prefix') === '') unusedDetails.delete('prefix')
   const hasAllDetails = (text: string) =>
     [...text.matchAll(placeholderPattern)].every(([, name = '']) => unusedDetails.has(name))
   const template = (Object.hasOwn(sentenceTemplates, action) ? sentenceTemplates[action] : undefined)

@@ -7,6 +7,7 @@ it.each([
   ['range-delete', { prefix: 'cart/', deleted: 12 }, 'Deleted 12 keys under cart/ in shop'],
   ['range-delete', { start: 'a', end: 'b', deleted: 1 }, 'Deleted 1 key from a before b in shop'],
   ['range-delete', { prefix: 'a in {store}', deleted: 2 }, 'Deleted 2 keys under "a in {store}" in shop'],
+  ['partial-restore', { prefix: '' }, 'Restored keys in shop from a backup'],
   [
     'store-update',
     { history: '1h', maxKeys: 'none' },

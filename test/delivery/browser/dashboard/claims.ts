@@ -88,6 +88,15 @@ export function claimTests(): void {
     await page.getByRole('rowheader', { name: 'admin yours' }).waitFor()
   })
 
+  it.each([
+    ['an action', 'audit/token-delete', 'There is no action token-delete'],
+    ['a position', 'audit////abc', 'There is no entry abc'],
+  ])('the Audit page refuses a link with %s that does not exist', async (_, route, message) => {
+    const page = await openRoute(route)
+    const outcome = page.locator('main').locator('[role="alert"], table, .empty')
+    expect(await outcome.textContent()).toContain(message)
+  })
+
   it('an open page notices an outage, and a watch that begins during the outage starts after it', async () => {
     await using admin = await client()
     const [keys, page] = [await openRoute('keys'), await openRoute('watch/default')]

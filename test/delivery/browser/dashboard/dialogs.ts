@@ -39,6 +39,18 @@ export function dialogTests(): void {
     expect((await admin.tokens()).find(({ name }) => name === 'carts')?.grants).toEqual(narrowed)
   })
 
+  it('Rotate says when the old secret ends', async () => {
+    await using admin = await client()
+    await admin.mintToken({ name: 'leaked', stores: ['default'] })
+    const page = await openRoute('tokens')
+    await pressInRow(page, 'leaked', 'Rotate')
+    await page.getByLabel('The old secret stays valid for').fill('')
+    expect(await page.getByRole('dialog').textContent()).toContain('Its old secret ends at once')
+    await page.getByLabel('The old secret stays valid for').fill('1h')
+    await dialogButton('Rotate secret', page).click()
+    await page.getByText(/valid until \d{4}-\d\d-\d\d /).waitFor()
+  })
+
   it('Settings does not overwrite a setting that another admin has changed, and saves the others', async () => {
     await using admin = await client()
     await admin.createStore({ name: 'orders', history: '1h' })
