@@ -1,5 +1,6 @@
 // Verifies the rows that an interrupted run of an import has written, because somebody may have undone that run.
-// It sets missing keys again, but overwrites none, because an application's write looks just like a revert.
+// It overwrites no key, because an application's write looks just like a revert. So does a delete, and missing keys
+// are therefore set again only if the whole run was undone.
 
 import { defaultContentType } from '../../protocol/rest.ts'
 import type { JsonBody } from '../client/api-requests.ts'
@@ -11,20 +12,30 @@ const maxRememberedKeys = 100_000
 
 type Target = Pick<ImportTarget, 'fullKeyOf' | 'readKeys' | 'writeRows'>
 
+/** Whether the key of any of these rows is as that row has set it. */
+export async function hasIntactRow(target: Target, rows: readonly ImportRow[]): Promise<boolean> {
+  return (await compare(target, rows)).equal !== undefined
+}
+
 export class EarlierRows {
   readonly #target: Target
   readonly #keepsExistingKeys: boolean
+  readonly #isUndone: boolean
   readonly #changedKeys = new Set<string>()
   /** The missing keys that this run has set. A later row of such a key may overwrite it. */
   readonly #recreatedKeys = new Set<string>()
   #recreatedCount = 0
 
-  constructor(target: Target, { ifAbsent }: TargetOptions) {
+  constructor(
+    target: Target,
+    { ifAbsent, isUndone }: TargetOptions & { readonly isUndone: true | undefined },
+  ) {
     this.#target = target
     this.#keepsExistingKeys = ifAbsent === true
+    this.#isUndone = isUndone === true
   }
 
-  /** The keys that differ from their last row so far, as `store:key`. Always empty with `--if-absent`. */
+  /** The keys that differ from their last row so far, as `store:key`. With `--if-absent`, only missing keys. */
   get changedKeys(): readonly string[] {
     return [...this.#changedKeys]
   }
@@ -37,19 +48,22 @@ export class EarlierRows {
   async verify(rows: readonly ImportRow[]): Promise<number> {
     // The last row of a key decides, or with `--if-absent` the first.
     const orderedRows = this.#keepsExistingKeys ? rows.toReversed() : rows
-    const decidingRows = [...new Map(orderedRows.map((row) => [this.#target.fullKeyOf(row), row])).values()]
-    const comparison = await this.#compare(decidingRows)
+    const rowByKey = new Map(orderedRows.map((row) => [this.#target.fullKeyOf(row), row]))
+    const decidingRows = rows.filter((row) => rowByKey.get(this.#target.fullKeyOf(row)) === row)
+    const comparison = await compare(this.#target, decidingRows)
     const { missing = [] } = comparison
     let { differing = [] } = comparison
+    const rowsToSet = this.#isUndone ? missing : []
     // An application may create a key between the read and the write.
-    if ((await this.#target.writeRows(missing, { ifAbsent: true })) > 0)
-      differing = [...differing, ...((await this.#compare(missing)).differing ?? [])]
+    if ((await this.#target.writeRows(rowsToSet, { ifAbsent: true })) > 0)
+      differing = [...differing, ...((await compare(this.#target, rowsToSet)).differing ?? [])]
     const differingRows = new Set(differing)
-    const recreatedRows = missing.filter((row) => !differingRows.has(row))
+    const recreatedRows = rowsToSet.filter((row) => !differingRows.has(row))
     this.#recreatedCount += recreatedRows.length
+    this.recordWritten(decidingRows)
+    if (!this.#isUndone) this.#remember(this.#changedKeys, missing)
     if (this.#keepsExistingKeys) return rows.length - decidingRows.length + differing.length
 
-    this.recordWritten(decidingRows)
     const { own = [], changed = [] } = Object.groupBy(differing, (row) =>
       this.#recreatedKeys.has(this.#target.fullKeyOf(row)) ? 'own' : 'changed',
     )
@@ -66,18 +80,18 @@ export class EarlierRows {
     for (const row of rows) this.#changedKeys.delete(this.#target.fullKeyOf(row))
   }
 
-  async #compare(rows: readonly ImportRow[]) {
-    const storedKeys = await this.#target.readKeys(rows)
-    return Object.groupBy(rows, (row, index) => {
-      const stored = storedKeys[index]
-      if (stored === undefined) return 'missing'
-      return holdsRow(stored, row) ? 'equal' : 'differing'
-    })
-  }
-
   #remember(keys: Set<string>, rows: readonly ImportRow[]): void {
     for (const row of rows.slice(0, maxRememberedKeys - keys.size)) keys.add(this.#target.fullKeyOf(row))
   }
+}
+
+async function compare(target: Target, rows: readonly ImportRow[]) {
+  const storedKeys = await target.readKeys(rows)
+  return Object.groupBy(rows, (row, index) => {
+    const stored = storedKeys[index]
+    if (stored === undefined) return 'missing'
+    return holdsRow(stored, row) ? 'equal' : 'differing'
+  })
 }
 
 /**

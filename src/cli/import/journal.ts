@@ -16,6 +16,8 @@ export type ImportPosition = {
   readonly kept: number
   /** The location of the last handled row in the source. */
   readonly location: string
+  /** Present while the handled rows are being set again, because somebody has undone them. */
+  readonly isUndone?: true
 }
 
 export class ResumeJournal {

@@ -15,7 +15,7 @@ it.each([
   }
   const value = new Uint8Array()
   const rows = Array.from({ length }, (_, at) => ({ location: '', entry: { key: String(at), value } }))
-  const earlierRows = new EarlierRows(target, {})
+  const earlierRows = new EarlierRows(target, { isUndone: undefined })
   await earlierRows.verify(rows)
   earlierRows.recordWritten(rows.slice(0, 100_000))
   expect(earlierRows.changedKeys).toHaveLength(reported)
