@@ -3,7 +3,7 @@
 
 import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { dirname, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 
 type Paths = {
   /** The directory that `TRIVET_DATA` names. */
@@ -13,8 +13,10 @@ type Paths = {
   readonly configPath: string
 }
 
-/** Rejects if `data` is on the root file system, which ends with a container, while `namedData` is on another. */
+/** Rejects if a new `data` is on the root file system, which ends with a container, while `namedData` is on another. */
 export async function refuseMissedVolume({ data, namedData, configPath }: Paths): Promise<void> {
+  // A node that has run there must come back after an upgrade, and a volume mounted there would hide its data.
+  if (existsSync(join(data, 'log'))) return
   const [root, used, named, ofConfig] = await Promise.all(
     ['/', data, namedData, dirname(configPath)].map(deviceOf),
   )

@@ -208,6 +208,9 @@ it.each(['', 'not/yet/created'])(
     // These get as far as the missing key.
     expectRefusal(await trivet([...args, '--data', env.TRIVET_DATA], { env }), /no peer key/)
     expectRefusal(await trivet(args, { env: { TRIVET_DATA: join(volume, 'other') } }), /no peer key/)
+    // So does a node that has run there before.
+    await mkdir(join(env.TRIVET_DATA, 'log'), { recursive: true })
+    expectRefusal(await trivet(args, { env }), /no peer key/)
   },
 )
 
