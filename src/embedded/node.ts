@@ -110,7 +110,6 @@ export class Node implements AsyncDisposable {
       holdUpgrade: options.holdUpgrade,
     })
     const timeoutMs = toMilliseconds(options.timeout ?? '5s', 'timeout')
-    for (const warning of config.warnings ?? []) options.logger?.warn(warning)
     const node = await openNode({
       settings,
       data: options.data ?? own.data,

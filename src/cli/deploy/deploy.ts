@@ -42,8 +42,6 @@ export async function deploy(options: DeployOptions): Promise<void> {
   using fleet = new Fleet(directory, options.timeoutMs, print)
   await fleet.connect()
   const situation = await situationOf(options, { directory, fleet, release })
-  for (const warning of new Set(situation.machines.flatMap(({ wanted }) => wanted.config.warnings ?? [])))
-    warn(warning)
   const { refusals, steps, notes } = plan(situation)
   if (refusals.length > 0) throw new Error([...refusals, 'Nothing was changed.'].join('\n'))
   print(steps.length === 0 ? 'The machines match the directory, so there is nothing to do.' : 'The plan:')

@@ -63,8 +63,6 @@ export class ConfigReader {
   readonly bootstrapErrors: string[] = []
   /** Likely causes of the errors, which are shown first. A hint alone does not make the file invalid. */
   readonly hints: string[] = []
-  /** Values that are valid, but probably not meant. */
-  readonly warnings: string[] = []
   /**
    * The paths of the configuration keys that the previous release of Trivet would reject. An operator must
    * change them before a downgrade.
@@ -142,10 +140,6 @@ export class ConfigReader {
 
   addBootstrapError(field: ConfigValue, text: string): void {
     this.bootstrapErrors.push(this.#recordError(field, text))
-  }
-
-  addWarning(field: ConfigValue, text: string): void {
-    this.warnings.push(`${field.path}: ${text} (${this.#file}:${field.line})`)
   }
 
   #recordError(field: ConfigValue, text: string): string {

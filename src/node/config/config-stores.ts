@@ -273,9 +273,9 @@ export function readGrant(reader: ConfigReader, field: ConfigValue): Grant | und
   const prefix = reader.isPresent(fields.prefix) ? reader.text(fields.prefix, prefixRule) : undefined
   if (store === undefined || access === undefined) return undefined
   if (prefix === '' || (fields.prefix.node !== undefined && !reader.isPresent(fields.prefix)))
-    reader.addWarning(
+    reader.addError(
       fields.prefix,
-      `the empty prefix grants every key of ${store}; if you mean that, leave it out`,
+      `expected a prefix that is not empty: leave it out to grant every key of ${store}`,
     )
   const grant = { store, access: access === 'read' ? 'read' : 'read-write' } as const
   return prefix === undefined ? grant : { ...grant, prefix }

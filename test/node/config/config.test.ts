@@ -621,8 +621,8 @@ test.each([
   ['prefix:', true],
   ['prefix: a/', false],
   ['access: read', false],
-])('warns only if an empty prefix grants the whole store: %s', (line, warns) => {
+])('refuses to bootstrap only if an empty prefix would grant the whole store: %s', (line, isRefused) => {
   const tokens = `tokens:\n- name: ann\n  secret: ${secret}\n  stores:\n  - store: default\n    ${line}\n`
-  const warning = expect.stringMatching(/prefix: the empty prefix grants every key of default.*cluster.yml:9/)
-  expect(load(minimalConfig(tokens), { CUSTOMER: '' }).warnings).toEqual(warns ? [warning] : undefined)
+  const error = expect.stringMatching(/prefix: .* empty: leave it out .* every key of default.*cluster.yml:9/)
+  expect(load(minimalConfig(tokens), { CUSTOMER: '' }).foundingErrors).toEqual(isRefused ? [error] : [])
 })
