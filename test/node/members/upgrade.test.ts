@@ -2,7 +2,7 @@
 // have missed the end of the upgrade (rule 21).
 
 import { expect, it } from 'vitest'
-import { describeUpgrade } from '../../../src/node/members/upgrade.ts'
+import { announcedVersion, describeUpgrade, refuseImpossibleHold } from '../../../src/node/members/upgrade.ts'
 import type { StatusMessage } from '../../../src/node/transport.ts'
 import { commandVersion, previousCommandVersion as inUse } from '../../../src/store/model/features.ts'
 import { configurationOf } from '../../raft/raft-node.ts'
@@ -39,3 +39,18 @@ it.each([
     expect([upgrade.wayBack, upgrade.neverUpgraded]).toEqual(['closed', expected])
   },
 )
+
+it('a hold keeps a cluster at the version in use, but never below the previous version', () => {
+  const announced = [inUse - 1, inUse, commandVersion].map((version) =>
+    announcedVersion({ holdUpgrade: true }, version),
+  )
+  expect(announced).toEqual([inUse, inUse, commandVersion])
+})
+
+it('a node may hold an upgrade if its state has the previous version, although a member is recorded lower', () => {
+  const members = configurationOf(['a']).members.map((one) => ({ ...one, commandVersion: inUse - 1 }))
+  const hold = (stateVersion: number) => () =>
+    refuseImpossibleHold({ holdUpgrade: true }, { members }, stateVersion)
+  expect(hold(inUse)).not.toThrow()
+  expect(hold(inUse - 1)).toThrow('--hold-upgrade cannot keep')
+})

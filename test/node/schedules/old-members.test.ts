@@ -112,6 +112,41 @@ it(
 )
 
 it(
+  'a node acts on no message of a member that is too old, and raises its alarm only while that member runs',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster()
+    await makeLeader(cluster, 'n2')
+    await cluster.crash('n1')
+    disguise(cluster, ['n2', 'n3'], { version: '0.5.0' })
+    await cluster.start('n1')
+    await delay(settleMs)
+    expect(cluster.node('n1').leader).toBeUndefined()
+
+    await cluster.crash('n2', 'n3')
+    await delay(settleMs)
+    expect(findingsAt(cluster, 'n1').map(({ problem }) => problem)).toEqual(['no-quorum'])
+  }),
+)
+
+it(
+  'a member that is too old gets no snapshot',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster()
+    const askForSnapshot = () => {
+      const [n1, n3] = [cluster.address('n1').peer, cluster.address('n3').peer]
+      const asker = cluster.network.transport(n3, { clusterId: undefined, id: 'n3', incarnation: 0 })
+      const signal = new AbortController().signal
+      return cluster.network.deliverRequest(asker, n1, { type: 'holdSnapshot' }, { signal })
+    }
+    await write(cluster, 'n1', 'key')
+    expect(await askForSnapshot()).toMatchObject({ type: 'snapshot' })
+    disguise(cluster, ['n3'], { version: '0.5.0' })
+    await delay(settleMs)
+    expect(await askForSnapshot()).toMatchObject({ type: 'refused' })
+  }),
+)
+
+it(
   'a node whose silent members last ran an old release names the upgrade, because they may be unable to connect',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ commandVersion: 6 })

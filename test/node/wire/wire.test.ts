@@ -398,6 +398,14 @@ describe('messages between members', () => {
     }
   })
 
+  test('a leader names the log of a follower only by the one reserved number, and not by an incarnation', () => {
+    const bytes = Buffer.from(
+      '01 0d 0500000000000000 0000000001000000 2a01000000000000'.replaceAll(' ', ''),
+      'hex',
+    )
+    expect(decodePeerMessage(bytes, link)).toMatchObject({ message: { isLogNamed: false, index: 298 } })
+  })
+
   test('MessagePack messages keep their type byte, and omit fields that are undefined', () => {
     const member = { peer: 'a', id: 'n1', http: '', p2p: '', voter: true, since: 0, commandVersion: 8 }
     const progress = {
