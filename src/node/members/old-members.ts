@@ -1,8 +1,8 @@
 // Keeps this node apart from members that are too old to share a cluster with it (`safety.md`, rule 21).
 //
-// The node exchanges only statuses with such a member. It does not exit, because one old member could then
-// stop a whole new cluster. So the first new node among old ones does not become ready, the others serve on,
-// and that node can go back.
+// The node exchanges no Raft message, command or snapshot with such a member. It does not exit, because one
+// old member could then stop a whole new cluster. So the first new node among old ones does not become ready,
+// the others serve on, and that node can go back if it has kept its log.
 
 import type { Raft } from '../../raft/raft.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
@@ -34,14 +34,16 @@ export class OldMembers {
     this.#options = options
   }
 
+  /** A removed member raises no alarm. It is never told of its removal, so it may stay connected. */
   get alarms(): readonly string[] {
+    const { member, name } = this.#options
     return [...this.#verdicts].flatMap(([peer, why]) =>
-      why === false ? [] : [ignoredMemberAlarm(this.#options.name(peer), why)],
+      why === false || member(peer) === undefined ? [] : [ignoredMemberAlarm(name(peer), why)],
     )
   }
 
   /**
-   * Whether this node must neither send the peer anything but its status, nor act on its messages.
+   * Whether this node must neither send the peer a Raft message or a command, nor act on its messages.
    *
    * A member that last ran without log ids is ignored until its status shows another release. It would store
    * a configuration without those ids, so a single append would make its log differ from the others'.

@@ -6,7 +6,7 @@ import type { StatusMessage } from '../../../src/node/transport.ts'
 import { commandVersion, previousCommandVersion } from '../../../src/store/model/features.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { copyAtRestart, empty, makeLeader, startNodes, startScheduleCluster, write } from './steps.ts'
+import { copyAtRestart, empty, makeLeader, soon, startNodes, startScheduleCluster, write } from './steps.ts'
 
 const settleMs = 6000
 const steps = 'stop all nodes and start them with this version, or first finish an upgrade to 0.7.7'
@@ -143,6 +143,20 @@ it(
     disguise(cluster, ['n3'], { version: '0.5.0' })
     await delay(settleMs)
     expect(await askForSnapshot()).toMatchObject({ type: 'refused' })
+  }),
+)
+
+it(
+  'the removal of a member that is too old ends the alarm, although that member still runs',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster()
+    await makeLeader(cluster, 'n1')
+    disguise(cluster, ['n3'], { version: '0.5.0' })
+    await delay(settleMs)
+    expect(findingsAt(cluster, 'n1')).not.toEqual([])
+    await cluster.node('n1').removeMember('n3', soon())
+    await delay(settleMs)
+    expect(findingsAt(cluster, 'n1')).toEqual([])
   }),
 )
 
