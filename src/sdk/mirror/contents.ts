@@ -2,6 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Entry } from '../model/types.ts'
+import { isPromise } from '../support/runtime.ts'
 import type { MirrorChange } from './types.ts'
 
 /** The approximate memory that the mirror needs for each key, in addition to the key's name and value. */
@@ -66,20 +67,27 @@ export class MirrorContents<Value> {
     this.#isLoading = true
   }
 
-  /** Stages a new value. Rejects with `result-too-large` if the staged values alone exceed `maxBytes`. */
-  async stageEntry(key: string, entry: Entry): Promise<void> {
+  /**
+   * Decodes an entry for `stageEntry`, and never fails. Returns a promise only if the decoder does, because an
+   * await for each key slows down a load.
+   */
+  decodeEntry(key: string, entry: Entry): StagedChange<Value> | Promise<StagedChange<Value>> {
     const visibleRow = this.#visibleRows.get(key)
-    const entryBytes = overheadBytesPerKey + utf8Length(entry.key) + entry.value.length
-    let stagedChange: StagedChange<Value>
+    if (visibleRow !== undefined && isSameEntry(visibleRow.entry, entry)) return visibleRow
+    const bytes = overheadBytesPerKey + utf8Length(entry.key) + entry.value.length
+    const valid = (value: Value): StagedChange<Value> => ({ type: 'set', entry, value, bytes })
+    const invalid = (error: unknown): StagedChange<Value> => ({ type: 'invalid', error, bytes })
     try {
-      const isAlreadyVisible = visibleRow !== undefined && isSameEntry(visibleRow.entry, entry)
-      stagedChange = isAlreadyVisible
-        ? visibleRow
-        : { type: 'set', entry, value: await this.#decode(entry, key), bytes: entryBytes }
+      const value = this.#decode(entry, key)
+      return isPromise(value) ? value.then(valid, invalid) : valid(value)
     } catch (error) {
-      stagedChange = { type: 'invalid', error, bytes: entryBytes }
+      return invalid(error)
     }
-    this.#stageChange(key, stagedChange)
+  }
+
+  /** Stages a new value. Throws `result-too-large` if the staged values alone exceed `maxBytes`. */
+  stageEntry(key: string, decodedEntry: StagedChange<Value>): void {
+    this.#stageChange(key, decodedEntry)
     this.#checkSize(this.#stagedBytes)
   }
 

@@ -57,19 +57,20 @@ export type ServerSentEvent = {
   readonly id: string | undefined
 }
 
-/** Yields the events of a body of type `text/event-stream`. Ignores comments and `retry`. */
+/** Yields the events of a `text/event-stream`, in one list for each chunk. Ignores comments and `retry`. */
 export async function* eventsOf(
   stream: BodyStream,
   options: StreamReadOptions,
-): AsyncGenerator<ServerSentEvent, void, undefined> {
+): AsyncGenerator<ServerSentEvent[], void, undefined> {
   let eventName = ''
   let id: string | undefined
   let dataLines: string[] = []
   for await (const lines of linesOf(stream, options)) {
+    const events: ServerSentEvent[] = []
     for (const line of lines) {
       if (line === '') {
         if (eventName !== '' || dataLines.length > 0)
-          yield { event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id }
+          events.push({ event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id })
         eventName = ''
         id = undefined
         dataLines = []
@@ -83,6 +84,7 @@ export async function* eventsOf(
       else if (fieldName === 'data') dataLines.push(fieldValue)
       else if (fieldName === 'id') id = fieldValue
     }
+    yield events
   }
 }
 

@@ -161,11 +161,13 @@ export class ListingAndWatchClients {
     const signal = signalWithTimeout(500 + iteration.random.below(3000), iteration.signal)
     const response = await this.#getFromRandomNode({ ...iteration, signal }, `watch?${query.join('&')}`)
     async function* events(): AsyncGenerator<WatchEvent> {
-      for await (const event of eventsOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
-        if (['closing', 'lagged', 'compacted'].includes(event.event)) return
-        const watchEvent = readWatchEvent(event)
-        if (watchEvent === undefined) throw new Error(`a watch sent the event ${event.event}`)
-        yield watchEvent
+      for await (const arrivedEvents of eventsOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
+        for (const event of arrivedEvents) {
+          if (['closing', 'lagged', 'compacted'].includes(event.event)) return
+          const watchEvent = readWatchEvent(event)
+          if (watchEvent === undefined) throw new Error(`a watch sent the event ${event.event}`)
+          yield watchEvent
+        }
       }
     }
     // For a watch without `from`, the response header gives the revision after which the watch begins.
