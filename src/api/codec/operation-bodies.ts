@@ -214,6 +214,22 @@ export function base64Of(bytes: Uint8Array): string {
 }
 
 /**
+ * Returns what `JSON.stringify` would, for a flat object whose `value` is base64. It is quicker, because it does not
+ * search the base64 for characters to escape.
+ */
+export function jsonWithBase64Value(fields: {
+  readonly value?: string | undefined
+  readonly [name: string]: unknown
+}): string {
+  if (fields.value === undefined) return JSON.stringify(fields)
+  const json = JSON.stringify({ ...fields, value: '' })
+  // No string can contain this text, because its quotes would be escaped there.
+  const valueStart = '"value":"'
+  const offset = json.indexOf(valueStart) + valueStart.length
+  return json.slice(0, offset) + fields.value + json.slice(offset)
+}
+
+/**
  * Encodes a response that has the given fields and the list `results`, as chunks that are created on demand.
  * One chunk takes results until it has about `bodySliceBytes`, because encoding results together is several
  * times faster than encoding each alone.

@@ -6,7 +6,7 @@ import * as fc from 'fast-check'
 import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { parseIfNoneMatch, parseWriteConditions } from '../../../src/api/codec/conditions.ts'
-import { decodeBody, encodeResponse } from '../../../src/api/codec/operation-bodies.ts'
+import { decodeBody, encodeResponse, jsonWithBase64Value } from '../../../src/api/codec/operation-bodies.ts'
 import {
   decodeKey,
   encodedKeyOf,
@@ -295,6 +295,16 @@ test("a listing's cursor is rejected if it is altered, or used with another quer
   await fc.assert(
     fc.property(anyText, (text) => {
       expect(codeOf(() => decodeCursor(query, text))).toBe('invalid-cursor')
+    }),
+  )
+})
+
+test('the JSON of a row equals that of JSON.stringify, even if its other fields imitate the value', () => {
+  const unit = fc.constantFrom('"value":"', 'value', '"', ':', ',', '\\', '\n', '$&', 'é')
+  const text = fc.string({ unit })
+  fc.assert(
+    fc.property(text, fc.option(fc.base64String(), { nil: undefined }), text, (key, value, by) => {
+      expect(jsonWithBase64Value({ key, value, by })).toBe(JSON.stringify({ key, value, by }))
     }),
   )
 })
