@@ -43,8 +43,11 @@ const maxRevisionsBehindToSubscribe = 10_000
  */
 const maxReadMs = 600_000
 
-/** The maximum number of keys and bytes in one page of a snapshot. */
-export const pageSize = { limit: 1000, maxBytes: 1024 * 1024 } as const
+/**
+ * The maximum number of keys and bytes in one page of a snapshot. A page has few keys, because the client is idle
+ * until the first page arrives.
+ */
+export const pageSize = { limit: 250, maxBytes: 1024 * 1024 } as const
 
 /**
  * The changes that one round of a catch-up reads: from the position `after` (exclusive) to the revision

@@ -266,7 +266,7 @@ describe('a watch stream', () => {
     await reader.read()
     fixture.now += 600_000
     await reader.until(() => false)
-    expect([reader.events.length, reader.types.at(-1)]).toEqual([1001, 'lagged'])
+    expect([reader.events.length, reader.types.at(-1)]).toEqual([251, 'lagged'])
   })
 
   it("refuses a watch beyond the node's limit of streams, until one is closed (rule 25)", async () => {
