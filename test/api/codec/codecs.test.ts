@@ -299,10 +299,10 @@ test("a listing's cursor is rejected if it is altered, or used with another quer
   )
 })
 
-test('the JSON of a row equals that of JSON.stringify, even if its other fields imitate the value', () => {
+test('the JSON of a row equals that of JSON.stringify, even if its other fields imitate the value', async () => {
   const unit = fc.constantFrom('"value":"', 'value', '"', ':', ',', '\\', '\n', '$&', 'é')
   const text = fc.string({ unit })
-  fc.assert(
+  await fc.assert(
     fc.property(text, fc.option(fc.base64String(), { nil: undefined }), text, (key, value, by) => {
       expect(jsonWithBase64Value({ key, value, by })).toBe(JSON.stringify({ key, value, by }))
     }),
