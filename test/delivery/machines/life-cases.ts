@@ -86,27 +86,49 @@ async function changes(): Promise<void> {
   })
 }
 
-async function upgradeFrom(version: string): Promise<void> {
-  await installRelease(version)
+/** Takes over a cluster that the `install.sh` of 0.6.0 has set up. */
+async function takeOver(): Promise<void> {
+  await installRelease('0.6.0')
   await run('rm -r cluster/n? tls')
-  const back = `trivet deploy --package /srv/${version}.tgz`
-  // Only 0.5.0 has older formats than today's.
-  const hasOlderFormats = version === '0.5.0'
+  const back = 'trivet deploy --package /srv/0.6.0.tgz'
   await besideWriter(async () => {
-    const logins = hasOlderFormats ? '' : 'n1=root@10.0.0.1 n2=root@10.0.0.2 n3=root@10.0.0.3'
-    await run(`${deploy} ${logins}`, healthy)
-    await run(
-      'trivet status',
-      hasOlderFormats ? /is open/ : /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s,
-    )
+    await run(`${deploy} n1=root@10.0.0.1 n2=root@10.0.0.2 n3=root@10.0.0.3`, healthy)
+    await run('trivet status', /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s)
     await run(back, /restart n\d.*Upgrades are held/s)
     await fails('machine on 1 trivet deploy', /unknown command/)
     await run(deploy, /restart n\d.*Upgrades are held/s)
     await follow('upgrading', 'Finish an upgrade')
     assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
-    if (hasOlderFormats) await fails(back, /way back to 0.5.0 is closed/)
-    else await run(back, /restart n\d.*Trivet 0\.6\.0.*Healthy members: 3 of 3/s)
+    await run(back, /restart n\d.*Trivet 0\.6\.0.*Healthy members: 3 of 3/s)
   })
+}
+
+async function expectTooOld(): Promise<void> {
+  await installRelease('0.5.0')
+  await withoutRestart(() => fails(deploy, /runs Trivet 0\.5\.0.* 0\.7\.7.*--finish.*systemctl stop trivet/))
+}
+
+/** Follows the first step that the refusal of 0.5.0 names. */
+async function tooOld(): Promise<void> {
+  await expectTooOld()
+  await besideWriter(async () => {
+    await run('trivet deploy --package /srv/0.7.7.tar.gz', healthy)
+    await run('trivet deploy --package /srv/0.7.7.tar.gz --finish', healthy)
+    await run(deploy, healthy)
+    await fails('trivet deploy --package /srv/0.5.0.tgz', /way back to 0.5.0 is closed/)
+  })
+}
+
+/** Follows the refusal's second step, with one machine that comes late and still runs 0.5.0. */
+async function tooOldStopped(): Promise<void> {
+  await expectTooOld()
+  const checkWrites = await besideWriter(() => run('sleep 3'))
+  await run('machine cut 3 && for n in 1 2; do machine on $n systemctl stop trivet; done')
+  await run(`${deploy} n1 n2`, /but not to 0\.4\.0 or earlier.*Healthy members: 2 of 3/s)
+  await run('machine boot 3')
+  await run(deploy, /restart n3.*3 of 3/s)
+  await fails('trivet deploy --package /srv/0.5.0.tgz', /cannot share a cluster with 0\.5\.0: .* 0\.7\.7/)
+  await checkWrites()
 }
 
 /** Upgrades a cluster that the `trivet deploy` of that release has set up, with its daily backup. */
@@ -119,15 +141,14 @@ async function upgradeDeployed(version: string): Promise<void> {
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  const hasOlderUnit = version !== '0.7.6'
-  await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
+  await fails(compareUnit, /differ/)
   await besideWriter(async () => {
     const output = await follow(
       'upgrading',
       'Upgrade with systemd',
       /Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
-    if (hasOlderUnit) assert.match(output, /update the daily backup on n1/)
+    assert.match(output, /update the daily backup on n1/)
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
@@ -175,8 +196,9 @@ export const lifeCases = {
   'npm-10': () => followReadme(10),
   'npm-11': () => followReadme(11),
   changes,
-  'from-0.5.0': () => upgradeFrom('0.5.0'),
-  'from-0.6.0': () => upgradeFrom('0.6.0'),
+  'too-old': tooOld,
+  'too-old-stopped': tooOldStopped,
+  'from-0.6.0': takeOver,
   'from-0.7.0': () => upgradeDeployed('0.7.0'),
   'from-0.7.1': () => upgradeDeployed('0.7.1'),
   'from-0.7.2': () => upgradeDeployed('0.7.2'),
