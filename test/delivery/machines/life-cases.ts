@@ -103,14 +103,15 @@ async function takeOver(): Promise<void> {
   })
 }
 
-async function expectTooOld(): Promise<void> {
-  await installRelease('0.5.0')
-  await withoutRestart(() => fails(deploy, /runs Trivet 0\.5\.0.* 0\.7\.7.*--finish.*systemctl stop trivet/))
+async function expectTooOld(version: string): Promise<void> {
+  await installRelease(version)
+  const refusal = new RegExp(`runs Trivet ${version}.* 0\\.7\\.7.*--finish.*systemctl stop trivet.*--finish`)
+  await withoutRestart(() => fails(deploy, refusal))
 }
 
-/** Follows the first step that the refusal of 0.5.0 names. */
+/** Follows the first step that the refusal names. */
 async function tooOld(): Promise<void> {
-  await expectTooOld()
+  await expectTooOld('0.5.0')
   await besideWriter(async () => {
     await run('trivet deploy --package /srv/0.7.7.tar.gz', healthy)
     await run('trivet deploy --package /srv/0.7.7.tar.gz --finish', healthy)
@@ -119,15 +120,15 @@ async function tooOld(): Promise<void> {
   })
 }
 
-/** Follows the refusal's second step, with one machine that comes late and still runs 0.5.0. */
+/** Follows the second step, with formats that no hold can keep. One machine comes late, and still runs 0.4.0. */
 async function tooOldStopped(): Promise<void> {
-  await expectTooOld()
+  await expectTooOld('0.4.0')
   const checkWrites = await besideWriter(() => run('sleep 3'))
   await run('machine cut 3 && for n in 1 2; do machine on $n systemctl stop trivet; done')
-  await run(`${deploy} n1 n2`, /but not to 0\.4\.0 or earlier.*Healthy members: 2 of 3/s)
+  await run(`${deploy} --finish n1 n2`, /Healthy members: 2 of 3/)
   await run('machine boot 3')
-  await run(deploy, /restart n3.*3 of 3/s)
-  await fails('trivet deploy --package /srv/0.5.0.tgz', /cannot share a cluster with 0\.5\.0: .* 0\.7\.7/)
+  await fails(deploy, /cannot hold .*--finish/)
+  await run(`${deploy} --finish`, /restart n3.*3 of 3/s)
   await checkWrites()
 }
 
