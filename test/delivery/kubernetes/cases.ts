@@ -16,7 +16,7 @@ import { volumePath } from './kubernetes.ts'
 import { login } from './login-case.ts'
 import { chart, type Release, releases, root } from './places.ts'
 import { slowStart } from './slow-start-case.ts'
-import { failure, rollback, upgrade } from './upgrade-cases.ts'
+import { failure, rollback, tooOld, tooOldKustomize, upgrade } from './upgrade-cases.ts'
 
 export const cases = {
   image,
@@ -25,6 +25,8 @@ export const cases = {
   upgrade,
   rollback,
   failure,
+  'too-old': tooOld,
+  'too-old-kustomize': tooOldKustomize,
   scale,
   missing,
   tls: withTls,
@@ -43,13 +45,15 @@ export const cases = {
 
 export type CaseName = keyof typeof cases
 
-/** For each case, the earlier release whose image it needs in addition to the current image. */
-export const releaseOfCase: Partial<Record<CaseName, Release>> = {
-  upgrade: releases['0.2.0'],
-  rollback: releases['0.5.0'],
-  failure: releases['0.5.0'],
-  rotation: releases['0.3.0'],
-  aliases: releases['0.3.0'],
+/** For each case, the earlier releases whose images it needs in addition to the current image. */
+export const releasesOfCase: Partial<Record<CaseName, readonly Release[]>> = {
+  upgrade: [releases['0.7.7']],
+  rollback: [releases['0.7.7']],
+  failure: [releases['0.7.7']],
+  'too-old': [releases['0.5.0'], releases['0.7.7']],
+  'too-old-kustomize': [releases['0.5.0']],
+  rotation: [releases['0.7.7']],
+  aliases: [releases['0.3.0']],
 }
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']

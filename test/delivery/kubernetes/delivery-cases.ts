@@ -52,21 +52,21 @@ export async function rendered(trivet: Installation): Promise<void> {
 }
 
 /**
- * Rotates a token on three 0.3.0 nodes under load. The upgrades to the current chart must keep the leaked
+ * Rotates a token on three 0.7.7 nodes under load. The upgrades to the current chart must keep the leaked
  * secret invalid.
  */
 export async function rotation(trivet: Installation): Promise<void> {
-  await trivet.installRelease(releases['0.3.0'], 'backup.enabled=true')
+  await trivet.installRelease(releases['0.7.7'], 'backup.enabled=true')
   const load = await trivet.startLoad()
   const leaked = await trivet.secret('backup')
   assert.equal(await trivet.statusOf(leaked), 200)
   await using admin = await trivet.admin()
   const { secret } = await admin.rotateToken('backup')
-  await assert.rejects(trivet.upgrade('image.tag='), /trivet-setup/)
+  await assert.rejects(trivet.upgrade(), /trivet-setup/)
   say(await trivet.logged('job/trivet-setup', /The key "backup".*/))
   assert.deepEqual([await trivet.statusOf(leaked), await trivet.statusOf(secret)], [401, 200])
   await trivet.kubectl`patch secret trivet -p ${JSON.stringify({ stringData: { backup: secret } })}`
-  await trivet.upgrade('image.tag=')
+  await trivet.upgrade()
   await trivet.backUp('rotated')
   assert.deepEqual([await trivet.statusOf(leaked), await trivet.statusOf(secret)], [401, 200])
   say('the leaked secret gets 401, and the new one 200')
@@ -74,8 +74,8 @@ export async function rotation(trivet: Installation): Promise<void> {
 }
 
 /**
- * An application's chart depends on the released chart under one alias. It upgrades, and adds a second alias,
- * which restores a backup of the first.
+ * An application's chart depends on the first released chart under one alias. It upgrades with all pods stopped,
+ * and adds a second alias, which restores a backup of the first.
  */
 export async function aliases(trivet: Installation): Promise<void> {
   const parent = await mkdtemp(join(tmpdir(), 'shop-'))
@@ -87,14 +87,23 @@ export async function aliases(trivet: Installation): Promise<void> {
       join(parent, 'Chart.yaml'),
       JSON.stringify({ apiVersion: 'v2', name: 'shop', version: '1.0.0', dependencies }),
     )
-    const all = [...names.map((name) => `${name}.replicas=1`), ...values].join()
+    const all = [
+      ...names.map((name) => `${name}.replicas=1,${name}.resources.requests.cpu=250m`),
+      ...values,
+    ].join()
     await trivet.helm`upgrade --install shop ${parent} --wait --timeout 10m --set ${all}`
   }
-  const released = releases['0.3.0']
-  await deliver(released.chart, ['sessions'], `sessions.image.tag=${released.commit}`)
+  await deliver(releases['0.3.0'].chart, ['sessions'], 'sessions.replicas=3')
   await trivet.exec('shop-trivet-0', 'trivet set greeting hello')
   await assert.rejects(deliver(chart, ['sessions']), /set fullnameOverride to shop-trivet/)
-  const first = ['sessions.fullnameOverride=shop-trivet', 'sessions.backup.enabled=true']
+  const named = 'sessions.fullnameOverride=shop-trivet'
+  const first = [named, 'sessions.replicas=3', 'sessions.backup.enabled=true']
+  await assert.rejects(
+    deliver(chart, ['sessions'], ...first),
+    /replicas=0 and without holdUpgrade, and with replicas=3 once/,
+  )
+  await deliver(chart, ['sessions'], named, 'sessions.replicas=0')
+  await until('the pods to end', async () => assert.equal(await trivet.kubectl`get pods -o name`, ''))
   await deliver(chart, ['sessions'], ...first)
   await trivet.backUp('first', 'shop-trivet')
   await deliver(

@@ -40,8 +40,7 @@ export async function download(): Promise<void> {
   await cached('the packages of the lock file', lock, () => fillNpmCache(root))
   for (const { commit, checkout } of Object.values(releases)) {
     await checkOut(commit, checkout)
-    const installsTarball = commit === releases['0.2.0'].commit
-    await cached(`the packages of ${commit}`, commit, () => fillNpmCache(checkout, { installsTarball }))
+    await cached(`the packages of ${commit}`, commit, () => fillNpmCache(checkout))
   }
 }
 
@@ -99,20 +98,11 @@ async function bootstrapDebian(): Promise<void> {
     await rm(join(debian, part), { recursive: true, force: true })
 }
 
-/**
- * Fills npm's cache for a checkout. `installsTarball` means that its Dockerfile installs a tarball, and so
- * needs other versions than those of its lock file.
- */
-async function fillNpmCache(checkout: string, { installsTarball = false } = {}): Promise<void> {
+async function fillNpmCache(checkout: string): Promise<void> {
   const cwd = join(work, 'packages')
   await mkdir(cwd, { recursive: true })
   for (const file of ['package.json', 'package-lock.json']) await cp(join(checkout, file), join(cwd, file))
   const flags = words`--ignore-scripts --no-audit --no-fund --loglevel error --cache ${downloads.npm}`
   await run(words`npm ci ${flags}`, { cwd })
-  if (installsTarball) {
-    await run(words`npm pkg delete scripts bin`, { cwd })
-    const tarball = await run(words`npm pack ${flags}`, { cwd })
-    await run(words`npm install --global --prefix global ${flags} ./${tarball.trim()}`, { cwd })
-  }
   await rm(cwd, { recursive: true })
 }

@@ -4,7 +4,7 @@
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { version } from '../../../src/runtime/version.ts'
-import { type CaseName, cases, releaseOfCase } from './cases.ts'
+import { type CaseName, cases, releasesOfCase } from './cases.ts'
 import { $, say } from './commands.ts'
 import { buildBases, buildImage, imageName } from './images.ts'
 import { Installation } from './installation.ts'
@@ -14,8 +14,8 @@ import { root } from './places.ts'
 
 const { keep, build, ipv6, names } = readOptions()
 const checkouts = new Map<string, string>([[version, root]])
-for (const { commit, checkout } of names.flatMap((name) => releaseOfCase[name] ?? []))
-  checkouts.set(commit, checkout)
+for (const release of names.flatMap((name) => releasesOfCase[name] ?? []))
+  checkouts.set(release.version, release.checkout)
 
 // Overrides two defaults of buildah. A container's default limits may exceed those of this machine, and the
 // default directory for networks is on the host, where buildah would leave a lock file.

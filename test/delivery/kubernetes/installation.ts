@@ -40,9 +40,8 @@ export class Installation {
   }
 
   async installRelease(release: Release, ...values: readonly string[]): Promise<void> {
-    say(`helm install of ${release.commit} ${values.join(' ')}`)
-    const flags = firstFlags([`image.tag=${release.commit}`, ...values])
-    await this.helm`install trivet ${release.chart} --wait --timeout 10m ${flags}`
+    say(`helm install of ${release.version} ${values.join(' ')}`)
+    await this.helm`install trivet ${release.chart} --wait --timeout 10m ${firstFlags(values)}`
   }
 
   render(...values: readonly string[]): Promise<string> {

@@ -19,21 +19,23 @@ export const downloads = {
   npm: join(cache, 'npm'),
 } as const
 
-/**
- * An earlier release. Its image is tagged with its commit, because the current code may still have the same
- * version number.
- */
-export type Release = { readonly commit: string; readonly checkout: string; readonly chart: string }
+/** An earlier release. Its image is tagged with its version, as its chart expects. */
+export type Release = {
+  readonly version: string
+  readonly commit: string
+  readonly checkout: string
+  readonly chart: string
+}
 
-/** The releases from which the test cases upgrade. 0.3.0 is the first with a chart. */
+/** The releases from which the test cases upgrade. 0.3.0 has the first chart, and 0.5.0 is the last that is refused. */
 export const releases = {
-  '0.2.0': release('0.2.0'),
   '0.3.0': release('0.3.0'),
   '0.5.0': release('0.5.0'),
+  '0.7.7': release('0.7.7'),
 } as const
 
 function release(version: string): Release {
   const commit = commitOf(version).slice(0, 8)
   const checkout = join(work, commit)
-  return { commit, checkout, chart: join(checkout, 'deploy/helm/trivet') }
+  return { version, commit, checkout, chart: join(checkout, 'deploy/helm/trivet') }
 }

@@ -7,59 +7,54 @@ import { cp, mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { version } from '../../../src/runtime/version.ts'
-import { commandVersion } from '../../../src/store/model/features.ts'
+import { commandVersion, previousCommandVersion } from '../../../src/store/model/features.ts'
 import { $, say, until } from './commands.ts'
 import type { Installation } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
-const previous = releases['0.5.0']
-const previousCommandVersion = 10
+const previous = releases['0.7.7']
+const tooOldRelease = releases['0.5.0']
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 
+const finished = { wayBack: 'closed', commandVersion, holders: [] }
+
+/** The edit of kustomization.yaml that sets the hold. */
+const withHold = 's/^# patches:/patches:/'
+
 /**
- * Upgrades in place from the image and the Kustomize files of 0.2.0 to the current ones, first as a held
- * upgrade and then without the hold.
+ * Upgrades in place from the image and the Kustomize files of 0.7.7 to the current ones, first as a held
+ * upgrade and then without the hold. The cluster is bootstrapped under the hold, so that its version can rise.
  */
 export async function upgrade(trivet: Installation): Promise<void> {
-  const { commit, checkout } = releases['0.2.0']
-  const literals = ['secret', 'admin'].map(
-    (key) => `--from-literal=${key}=${randomBytes(32).toString('hex')}`,
-  )
-  await trivet.kubectl`create secret generic trivet ${literals}`
-  await applyKustomization(trivet, checkout, `s/newTag: "[^"]*"/newTag: ${commit}/`)
+  await createSecret(trivet)
+  await applyKustomization(trivet, previous.checkout, withHold)
+  await trivet.rollout()
   const load = await trivet.startLoad()
-  await expectImage(trivet, commit)
+  await expectImage(trivet, previous.version)
 
-  await applyKustomization(trivet, root, 's/^# patches:/patches:/')
+  await applyKustomization(trivet, root, withHold)
+  await trivet.rollout()
   await expectImage(trivet, version)
   await expectStatus(trivet, { wayBack: 'open', holders: voters })
-  await applyKustomization(trivet, root, '')
-  await expectStatus(trivet, { wayBack: 'closed', commandVersion, holders: [] })
+  await applyKustomization(trivet, root)
+  await trivet.rollout()
+  await expectStatus(trivet, finished)
   await trivet.expectMembers(3)
   await load.finish()
-
-  say('scaled to 0 and back')
-  await trivet.kubectl`scale statefulset trivet --replicas 0`
-  await trivet.untilNoPods()
-  await trivet.kubectl`scale statefulset trivet --replicas 3`
-  await trivet.expectMembers(3)
-  await load.expectKept(load.acknowledged)
 }
 
 /**
- * Rolls back a held upgrade, repeats it, and finishes it. A later rollback to the held Helm revision must do
- * no harm.
+ * Rolls back a held upgrade, repeats it, and finishes it. A later rollback to the first Helm revision must do
+ * no harm, because 0.7.7 has the same formats.
  */
 export async function rollback(trivet: Installation): Promise<void> {
-  const original = { wayBack: 'closed', commandVersion: previousCommandVersion, holders: [] }
   const held = {
     wayBack: 'open',
     commandVersion: previousCommandVersion,
     holders: [...voters, 'trivet-read-0'],
   }
-  const finished = { wayBack: 'closed', commandVersion, holders: [] }
-  await trivet.installRelease(previous, 'readReplicas=1', 'config.threads=2')
+  await trivet.installRelease(previous, 'readReplicas=1', 'config.threads=2', 'holdUpgrade=true')
   const load = await trivet.startLoad()
   const expectStage = async (tag: string, status: Status): Promise<void> => {
     await trivet.expectMembers(3, 1)
@@ -67,71 +62,94 @@ export async function rollback(trivet: Installation): Promise<void> {
     await expectStatus(trivet, status)
     await load.progress(50)
   }
-  await expectStage(previous.commit, original)
+  await expectStage(previous.version, held)
 
-  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
+  await trivet.upgrade('holdUpgrade=true')
   await expectStage(version, held)
   say('helm rollback')
   await trivet.helm`rollback trivet --wait --timeout 10m`
-  await expectStage(previous.commit, original)
+  await expectStage(previous.version, held)
 
-  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
-  await expectStage(version, held)
   await trivet.upgrade('holdUpgrade=false')
   await expectStage(version, finished)
-  say('helm rollback, to the held revision')
-  await trivet.helm`rollback trivet --wait --timeout 10m`
-  await expectStage(version, finished)
+  say('helm rollback, to the first revision')
+  await trivet.helm`rollback trivet 1 --wait --timeout 10m`
+  await expectStage(previous.version, finished)
   await load.finish()
 }
 
-/**
- * Lets Helm roll back an upgrade whose setup job fails. That works for a held upgrade. Without the hold, pods
- * crash until the next upgrade.
- */
+/** Lets Helm roll back an upgrade whose setup job fails after all pods have been upgraded. */
 export async function failure(trivet: Installation): Promise<void> {
   await trivet.installRelease(previous, 'backup.enabled=true')
   const load = await trivet.startLoad()
   await using admin = await trivet.admin()
-  // Rotates the token while the Secret keeps the old value, so that the setup job fails after all pods have
-  // been upgraded.
-  const { secret } = await admin.rotateToken('backup')
-  const failToUpgrade = async (values: string): Promise<string> => {
-    say(`helm upgrade --rollback-on-failure ${values}`)
-    const outcome =
-      await trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 2m --set ${values}`.catch(
-        String,
-      )
-    say(outcome)
-    return outcome
-  }
-  assert.match(await failToUpgrade('image.tag=,holdUpgrade=true'), /has been rolled back.*trivet-setup/s)
+  // The setup job fails because the Secret keeps the old value.
+  await admin.rotateToken('backup')
+  await assert.rejects(
+    trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 5m`,
+    /has been rolled back.*trivet-setup/s,
+  )
   await trivet.expectMembers(3)
-  await expectImage(trivet, previous.commit)
+  await expectImage(trivet, previous.version)
+  await load.finish()
+}
 
-  assert.match(await failToUpgrade('image.tag='), /error occurred while rolling back.*trivet-setup/s)
-  await untilCrashed(trivet, 'trivet-2')
-  await load.stopWithoutErrors()
-  say('two pods serve on; now the machine of trivet-0 fails')
-  await trivet.kubectl`delete pod trivet-0 --grace-period 1`
-  await untilCrashed(trivet, 'trivet-0')
+/** Helm refuses an upgrade from 0.5.0, and the way through 0.7.7 needs no outage. */
+export async function tooOld(trivet: Installation): Promise<void> {
+  await trivet.installRelease(tooOldRelease)
+  const load = await trivet.startLoad()
+  const before = await trivet.processes()
+  const refusal = await trivet.upgrade('holdUpgrade=true').catch(String)
+  say(String(refusal))
+  assert.match(String(refusal), /run trivet:0\.5\.0, .* first finish an upgrade to image\.tag=0\.7\.7/)
+  assert.deepEqual(await trivet.restartedSince(before), [])
 
-  await trivet.kubectl`patch secret trivet -p ${JSON.stringify({ stringData: { backup: secret } })}`
-  await trivet.helm`upgrade trivet ${chart} --reuse-values --set image.tag= --no-hooks`
-  await trivet.kubectl`delete pod trivet-0 trivet-2 --wait=false`
-  await trivet.rollout()
+  await trivet.upgrade(`image.tag=${previous.version}`)
+  await expectStatus(trivet, finished)
+  await trivet.upgrade('image.tag=')
   await trivet.expectMembers(3)
   await expectImage(trivet, version)
+  await load.finish()
+}
+
+/**
+ * Nothing can refuse manifests that are only applied. So the rollout from 0.5.0 stalls at its first pod, which
+ * names the step, while the other pods serve.
+ */
+export async function tooOldKustomize(trivet: Installation): Promise<void> {
+  await createSecret(trivet)
+  await applyKustomization(trivet, tooOldRelease.checkout)
+  await trivet.rollout()
+  const load = await trivet.startLoad()
+  const before = await trivet.processes()
+  await applyKustomization(trivet, root)
+  say(await trivet.logged('trivet-2', /[^"]*0\.5\.0[^"]*stop all nodes[^"]*/))
+  await load.progress(100)
+  assert.deepEqual(await trivet.restartedSince(before), ['trivet-2'])
+  await load.stopWithoutErrors()
+
+  await trivet.kubectl`scale statefulset trivet --replicas 0`
+  await trivet.untilNoPods()
+  await applyKustomization(trivet, root)
+  await trivet.expectMembers(3)
+  await expectImage(trivet, version)
+  await expectStatus(trivet, finished)
   await load.expectKept(load.acknowledged)
 }
 
+async function createSecret(trivet: Installation): Promise<void> {
+  const literals = ['secret', 'admin'].map(
+    (key) => `--from-literal=${key}=${randomBytes(32).toString('hex')}`,
+  )
+  await trivet.kubectl`create secret generic trivet ${literals}`
+}
+
 /** Applies the Kustomize files of a checkout, after editing kustomization.yaml with the sed script `edit`. */
-async function applyKustomization(trivet: Installation, checkout: string, edit: string): Promise<void> {
+async function applyKustomization(trivet: Installation, checkout: string, edit = ''): Promise<void> {
   const copy = await mkdtemp(join(tmpdir(), 'kustomize-'))
   await cp(join(checkout, 'deploy/kubernetes'), copy, { recursive: true })
   await $`sed -i ${edit} ${copy}/kustomization.yaml`
   say(await trivet.kubectl`apply -k ${copy}`)
-  await trivet.rollout()
 }
 
 /** Checks that every node runs the image with this tag, and that none has crashed. */
@@ -158,9 +176,4 @@ async function expectStatus(trivet: Installation, expected: Status): Promise<voi
     assert.partialDeepStrictEqual({ ...actual, holders }, expected)
   })
   say(await trivet.exec('trivet-0', 'trivet status --check 2>&1'))
-}
-
-async function untilCrashed(trivet: Installation, pod: string): Promise<void> {
-  const log = await until(`a crash of ${pod}`, () => trivet.kubectl`logs ${pod} --previous --tail 1`)
-  say(`${pod} crashes: ${log}`)
 }

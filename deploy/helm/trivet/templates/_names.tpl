@@ -1,8 +1,9 @@
 {{/*
-`helm upgrade --reuse-values` keeps the defaults of the earlier chart. So every template must work without the values that 0.3.0 lacks.
+`helm upgrade --reuse-values` keeps the defaults of the chart that made the installation, through all later upgrades.
+So every template must work without the values that the first chart (0.3.0) lacks.
 */}}
 
-{{/* The name that 0.3.0 gave to every installation, also under an alias. */}}
+{{/* The name without an alias. An installation by the first chart has it under an alias too. */}}
 {{- define "trivet.plainName" -}}
 {{ ternary .Release.Name (printf "%s-trivet" .Release.Name) (contains "trivet" .Release.Name) }}
 {{- end -}}

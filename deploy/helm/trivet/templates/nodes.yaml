@@ -3,10 +3,20 @@
 {{- $tls := include "trivet.tlsSecret" . }}
 {{- $scheme := include "trivet.scheme" . }}
 {{- $plain := include "trivet.plainName" . }}
+{{- /* Volumes belong to their StatefulSet's name, and a cluster that was installed under an alias may still have the plain one. */}}
 {{- if not (or .Values.fullnameOverride (eq $name $plain)) }}
 {{- $earlier := (lookup "apps/v1" "StatefulSet" .Release.Namespace $plain).metadata | default dict }}
 {{- if and (eq (dig "annotations" "meta.helm.sh/release-name" "" $earlier) .Release.Name) (not (dig "labels" "app.kubernetes.io/name" "" $earlier)) }}
 {{- fail (printf "This upgrade would replace the cluster %s by an empty one named %s: set fullnameOverride to %s." $plain $name $plain) }}
+{{- end }}
+{{- end }}
+{{- /* A rollout from these versions would stall at its first pod. Tags tell the version only if they follow the chart's. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and .Values.replicas (dig "status" "replicas" 0 $running) (eq (.Values.image.tag | default .Chart.AppVersion | toString) .Chart.AppVersion) }}
+{{- range $running.spec.template.spec.containers }}
+{{- if and (eq .name "trivet") (regexMatch `:0\.[1-5]\.0(@|$)` .image) }}
+{{- fail (printf "The pods of %s run %s, which cannot share a cluster with %s: first finish an upgrade to image.tag=0.7.7, or, with no way back, upgrade with replicas=0 and without holdUpgrade, and with replicas=%v once all pods have ended." $name .image $.Chart.AppVersion $.Values.replicas) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- range $pool, $replicas := include "trivet.pools" . | fromYaml }}
