@@ -15,6 +15,9 @@ type LockFile = { readonly packages: Readonly<Record<string, Package>> }
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../..')
 
+/** `threads` is undefined if the release has no such flag. */
+export type Executable = { readonly main: string; readonly threads: number | undefined }
+
 export type Release = AsyncDisposable & { readonly main: string }
 
 /**
