@@ -1,5 +1,6 @@
 #!/bin/sh
-# Installs a package on the named machines, and starts their nodes. Prefer `trivet deploy`, which this script calls.
+# Installs a package on the named machines, and starts their nodes. The next release removes this script:
+# run `trivet deploy` in the same directory instead, as the changelog of 0.8.0 describes.
 #
 #   sh install.sh trivet-0.8.0.tgz n1=10.0.0.1 n2=10.0.0.2 n3=admin@10.0.0.3
 #
