@@ -55,7 +55,7 @@ export const cluster: readonly Mutant[] = [
     'forgets that a member is a read replica when it loses its log',
     'node/model/membership.ts',
     '    ...currentMember,\n',
-    '    peer: currentMember.peer,\n    id: currentMember.id,\n',
+    '    peer: currentMember.peer,\n    id: currentMember.id,\n    since: currentMember.since,\n',
     withFaults(['add read replica', 'bit flip in log'], { spares: 2, clients: 1, thinkTimeMs: 150 }),
   ),
   // ── bootstrap ──────────────────────────────────────────────────────────────────────────────────────────────────
