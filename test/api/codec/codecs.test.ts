@@ -302,8 +302,9 @@ test("a listing's cursor is rejected if it is altered, or used with another quer
 test('the JSON of a row equals that of JSON.stringify, even if its other fields imitate the value', async () => {
   const unit = fc.constantFrom('"value":"', 'value', '"', ':', ',', '\\', '\n', '$&', 'é')
   const text = fc.string({ unit })
+  const base64 = fc.oneof(fc.base64String(), fc.base64String({ minLength: 500, maxLength: 524 }))
   await fc.assert(
-    fc.property(text, fc.option(fc.base64String(), { nil: undefined }), text, (key, value, by) => {
+    fc.property(text, fc.option(base64, { nil: undefined }), text, (key, value, by) => {
       expect(jsonWithBase64Value({ key, value, by })).toBe(JSON.stringify({ key, value, by }))
     }),
   )
