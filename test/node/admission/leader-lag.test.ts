@@ -11,7 +11,7 @@ function sleep(ms: number): Promise<void> {
 
 it.each([
   ['in `lastAnswered`', { lastAnswered: 1 }],
-  ['without `lastAnswered`, as an older release does', { lastApplied: 1, lastAnswered: undefined }],
+  ['without `lastAnswered`', { lastApplied: 1, lastAnswered: undefined }],
 ])(
   'holds back bulk writes at a follower while the leader reports a lag %s',
   inVirtualTime(async (_: string, lag: object) => {

@@ -144,7 +144,7 @@ describe("a node's commands that wait to be committed", () => {
     expect(taken()).toEqual([1])
   })
 
-  it('resends a command if the leader runs an older release that cannot be asked whether it has the command', () => {
+  it('resends a command if the leader refuses the question whether it has the command', () => {
     const { commands, add, taken, refuse } = setUp()
     add()
     taken()

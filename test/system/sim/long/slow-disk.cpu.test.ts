@@ -160,7 +160,7 @@ describe('a leader with an unhealthy disk', () => {
       expect(successors).toHaveLength(1)
     }))
 
-  it('transfers leadership when its database writes hang, even if its followers run an older release that reports no disk latency', () =>
+  it('transfers leadership when its database writes hang, even if its followers report no disk latency', () =>
     play(async ({ leader, second, third, write, successors }) => {
       second.reportsSpeed = false
       third.reportsSpeed = false
