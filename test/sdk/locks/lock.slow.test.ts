@@ -103,7 +103,29 @@ describe('a waiter for a lock', () => {
       return first.bytes / callers
     }
     const few = await bytesOfEach(40)
-    expect(await bytesOfEach(400)).toBeLessThan(3 * few)
+    expect(await bytesOfEach(400)).toBeLessThan(2 * few)
+  })
+
+  it('the keys of a queue are listed in the order in which their callers joined', async () => {
+    const { store, api } = await fakeCluster(1)
+    await using _held = await store.lock('job')
+    const aborter = new AbortController()
+    const waiters = Array.from({ length: 9 }, () => store.lock('job', { signal: aborter.signal }))
+    await eventually(async () => expect(await api.keys()).toHaveLength(10))
+    const revisions = (await store.list({ prefix: 'job/.lock/' })).entries.map(({ revision }) => revision)
+    aborter.abort()
+    await Promise.allSettled(waiters)
+    expect(revisions).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
+  })
+
+  it('a caller that gives up finds a holder whose key is listed last, as with a clock that is ahead', async () => {
+    const { store, api } = await fakeCluster(1)
+    await store.set('job/.lock/z', 'ahead')
+    const results = await Promise.allSettled(
+      Array.from({ length: 200 }, () => store.lock('job', { wait: 0 })),
+    )
+    expect(results).toMatchObject(Array(200).fill({ reason: { code: 'condition-failed' } }))
+    expect(await api.keys()).toHaveLength(1)
   })
 
   it('rejects a lock with an invalid name, ttl or wait before it sends anything', async () => {
