@@ -213,18 +213,21 @@ function recoveryRefusalOf(
 
 /** A recovery leaves one state, so it would end a dispute without anybody having decided it (rule 9). */
 function disputeRefusalOf(
-  { host, settleDispute }: RecoveryFacts,
+  facts: RecoveryFacts,
   own: ReachableMember,
   members: readonly MemberFacts[],
 ): SafeFinding | undefined {
+  const { host, settleDispute } = facts
   const ids = disputingIdsOf(members)
   if (ids.length === 0 || settleDispute) return undefined
-  const advice = `Find out which state is right: start ${joinNames(ids)}, and compare stale reads of recent writes. Or keep each state with trivet backup --data.`
+  const advice = `Find out which state is right: start all members that are down, and compare stale reads of recent writes at ${joinNames(ids)}. Or keep each state with trivet backup --data.`
+  // Voters that only lack their volumes can still bring back the quorum.
+  const mountSteps = recoveryAdvice(facts, own, members).steps.filter(({ action }) => action === 'mount')
   return {
     problem: 'states-differ',
     members: ids,
     summary: describeDispute(own, ids),
-    steps: [checkStep(ids, advice)],
+    steps: [...mountSteps, checkStep(ids, advice)],
     ifLost: {
       members: ids,
       condition: `you accept the state of ${own.id}`,
