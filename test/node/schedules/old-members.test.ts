@@ -147,6 +147,22 @@ it(
 )
 
 it(
+  'a read replica that is too old raises the alarm too',
+  inVirtualTime(async () => {
+    await using cluster = await startScheduleCluster()
+    await cluster.build('n4')
+    await cluster.node('n1').addMember({ ...cluster.address('n4'), readOnly: true }, soon())
+    await cluster.start('n4')
+    await write(cluster, 'n4', 'key')
+    disguise(cluster, ['n4'], { version: '0.5.0' })
+    await delay(settleMs)
+    expect(findingsAt(cluster, 'n1').map(({ summary }) => summary)).toContainEqual(
+      expect.stringContaining('n1: it ignores n4'),
+    )
+  }),
+)
+
+it(
   'the removal of a member that is too old ends the alarm, although that member still runs',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
