@@ -221,19 +221,29 @@ function disputeRefusalOf(
   const ids = disputingIdsOf(members)
   if (ids.length === 0 || settleDispute) return undefined
   const advice = `Find out which state is right: start all members that are down, and compare stale reads of recent writes at ${joinNames(ids)}. Or keep each state with trivet backup --data.`
-  // Voters that only lack their volumes can still bring back the quorum.
-  const mountSteps = recoveryAdvice(facts, own, members).steps.filter(({ action }) => action === 'mount')
   return {
     problem: 'states-differ',
     members: ids,
     summary: describeDispute(own, ids),
-    steps: [...mountSteps, checkStep(ids, advice)],
+    steps: [...missingFilesSteps(facts, own, members), checkStep(ids, advice)],
     ifLost: {
       members: ids,
       condition: `you accept the state of ${own.id}`,
       ...planRecoveryFrom(own, { host, members, stoppedMemberId: own.id, settleDispute: true }),
     },
   }
+}
+
+/** Voters that only lack their volumes or their keys can still bring back the quorum. */
+function missingFilesSteps(
+  facts: RecoveryFacts,
+  own: ReachableMember,
+  members: readonly MemberFacts[],
+): HarmlessStep[] {
+  if (!facts.hasLostKey)
+    return recoveryAdvice(facts, own, members).steps.filter(({ action }) => action === 'mount')
+  const ids = idsOf(members.filter((one) => one !== own && one.voter && one.report?.admitted === false))
+  return [lostKeyStep(own), ...(ids.length === 0 ? [] : [mountStep(ids)])]
 }
 
 function hasSameData({ report: one }: ReachableMember, { report: other }: ReachableMember): boolean {
