@@ -15,11 +15,13 @@ import { Violation } from './world.ts'
 function searchScenario(core: Core, name: string, changes: Partial<Scenario> = {}): SearchResult {
   const scenario = scenarios[name]
   assert(scenario !== undefined, `there is a scenario ${name}`)
-  return search(
-    core,
-    { ...scenario, ...changes },
-    { states: scenario.mustRecover || scenario.members.length > 3 ? 8000 : 25_000 },
-  )
+  return search(core, { ...scenario, ...changes }, { states: maxStatesOf(scenario) })
+}
+
+function maxStatesOf({ mustRecover, members, isLegacy }: Scenario): number {
+  if (mustRecover || members.length > 3) return 8000
+  // Without named logs, a leader may also name any of them at each step, so the same depth takes more states.
+  return isLegacy ? 100_000 : 25_000
 }
 
 describe('the exhaustive search of the Raft core', () => {
