@@ -133,7 +133,7 @@ function rate(job: Extract<OpenJob, { type: 'rate' }>): void {
 
   process.on('message', (word: LoadCommand) => {
     tell(cut())
-    if (word === 'stop') process.disconnect()
+    if (word === 'stop') process.disconnect?.()
   })
   process.on('disconnect', () => process.exit())
 }

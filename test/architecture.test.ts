@@ -85,7 +85,7 @@ function rowOf(file: string, table: ReadonlyMap<string, unknown>): string {
 
 /** The nodes of a graph that are on a cycle, or on a path between two cycles. */
 function inCycles(edges: Map<string, Set<string>>): string[] {
-  for (let before = -1; before !== edges.size; ) {
+  for (let before = -1; before !== edges.size;) {
     before = edges.size
     const imported = new Set([...edges.values()].flatMap((into) => [...into]))
     for (const [from, into] of edges) {

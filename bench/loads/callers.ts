@@ -24,7 +24,7 @@ export async function measure(call: () => Promise<unknown>, phase: Callers): Pro
   const until = begun + phase.seconds * 1000
   const cpu = process.cpuUsage()
   const calls = async () => {
-    for (let now = performance.now(); now < until; ) {
+    for (let now = performance.now(); now < until;) {
       const answer = await call().then(
         (found) => found !== null && found !== undefined,
         () => false,

@@ -48,7 +48,7 @@ async function measure(bench: Bench, cluster: Cluster, counts: boolean): Promise
   const streams = await Promise.all(cluster.ids.map((id) => openStream(cluster, id, stack)))
   const atLeader: number[] = []
   const atLast: number[] = []
-  for (const until = performance.now() + bench.seconds * 2000; performance.now() < until; ) {
+  for (const until = performance.now() + bench.seconds * 2000; performance.now() < until;) {
     const value = randomBytes(256)
     const arrivals = Promise.all(streams.map((stream) => arrival(stream, value)))
     const begun = performance.now()

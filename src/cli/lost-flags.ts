@@ -43,7 +43,7 @@ export function isKeptByNpm(flag: string): boolean {
 /** An `npm run` in a script of `npm publish --dry-run` inherits the variable, and overwrites `npm_command`. */
 function isPartOfPackaging(): boolean {
   try {
-    for (let pid = process.ppid; pid > 0; ) {
+    for (let pid = process.ppid; pid > 0;) {
       const { parent, command } = describeProcess(pid)
       if (/^npm (publish|pack)( |$)/.test(command)) return true
       pid = parent

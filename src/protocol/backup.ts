@@ -112,7 +112,7 @@ export async function* decodeFrames(
 export function* decodeRows(
   chunk: Uint8Array,
 ): Generator<{ readonly row: BackupRow; readonly bytes: Uint8Array }, void> {
-  for (let offset = 0; offset < chunk.length; ) {
+  for (let offset = 0; offset < chunk.length;) {
     const keyOffset = offset + rowHeaderSize
     const contentTypeOffset = keyOffset + readUint(chunk, offset + 22, 2)
     const valueOffset = contentTypeOffset + readUint(chunk, offset + 24, 1)
@@ -178,7 +178,7 @@ class ChunkReader {
   /** Returns exactly `length` bytes; undefined if the stream ends before. */
   async read(length: number, onPart?: (part: Uint8Array) => void): Promise<Uint8Array | undefined> {
     const result = new Uint8Array(length)
-    for (let filledBytes = 0; filledBytes < length; ) {
+    for (let filledBytes = 0; filledBytes < length;) {
       if (this.#unreadBytes.length === 0) {
         const { value, done } = await this.#chunks.next()
         if (done === true) return undefined

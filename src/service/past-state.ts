@@ -129,7 +129,7 @@ export class PastState implements KeyReader {
   ): AsyncGenerator<ItemTypeForQuery<Size>[], void> {
     for (const range of ranges) {
       let lastKey: Uint8Array | undefined
-      for (let hasMore = true; hasMore; ) {
+      for (let hasMore = true; hasMore;) {
         const page: ListPage<ItemOrMetadata> = await this.list({ ...range, ...size, after: lastKey })
         lastKey = page.items.at(-1)?.key
         hasMore = page.more

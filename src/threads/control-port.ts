@@ -12,7 +12,7 @@ type Message =
 
 /** One end of the control channel. `Other` has the methods that the other end offers. */
 export class ControlPort<Other extends Methods> {
-  readonly #port: MessagePort | Worker
+  readonly #port: { postMessage(message: unknown): void }
   readonly #pendingCalls = new Map<number, Omit<PromiseWithResolvers<never>, 'promise'>>()
   #lastCallId = 0
   #isClosed = false

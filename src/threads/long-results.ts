@@ -27,9 +27,9 @@ const missingItemBytes = 32
 export function* splitIntoParts<Item>(items: Item[]): Generator<Item[]> {
   // Reverse the list, and take the parts from its end. Removing items from the beginning would shift all
   // other items each time.
-  for (items.reverse(); items.length > 0; ) {
+  for (items.reverse(); items.length > 0;) {
     let partStart = items.length
-    for (let totalBytes = 0; partStart > 0 && totalBytes < maxMessageBytes; ) {
+    for (let totalBytes = 0; partStart > 0 && totalBytes < maxMessageBytes;) {
       const item = items[--partStart]
       totalBytes += item === undefined ? missingItemBytes : itemOverheadBytes + bytesOfItem(item)
     }

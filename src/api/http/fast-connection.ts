@@ -203,7 +203,7 @@ export class FastConnection {
     this.#client.reserveInputMemory(socket.bytesRead)
     // The loop stops when the socket is no longer writable, as after a refused request or a `CONNECT`. Node
     // may then have freed the socket's parser.
-    for (let offset = 0; offset < chunk.length && socket.writable; ) {
+    for (let offset = 0; offset < chunk.length && socket.writable;) {
       if (this.#mustDeferInput) {
         this.#pauseAndUnshift(chunk.subarray(offset))
         return

@@ -16,7 +16,7 @@ export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<
   const fields = new Map<string, string>()
   const refuseDuplicateName = duplicateNameChecker()
   let previousUnquotedValue = ''
-  for (let line = 1; statementPattern.lastIndex < text.length; ) {
+  for (let line = 1; statementPattern.lastIndex < text.length;) {
     const [statementText, name, spacesAfterEquals, quotedValue, unquotedValue] =
       statementPattern.exec(text) ?? []
     if (statementText === undefined)

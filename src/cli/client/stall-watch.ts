@@ -56,7 +56,7 @@ export class StallWatch implements Disposable {
 
   async #watch(): Promise<void> {
     const { endpoint, patienceMs, alternatives, note } = this.#options
-    for (let hasWarned = false; ; ) {
+    for (let hasWarned = false; ;) {
       this.#hasProgressed = false
       await delay(patienceMs, undefined, { signal: this.signal })
       if (this.#hasProgressed) continue

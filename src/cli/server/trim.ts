@@ -45,7 +45,7 @@ async function trimLoop(): Promise<void> {
   const measureProcessBytes = processMemoryMeter()
   let mallocTrim: (() => Promise<unknown>) | undefined
   let lastTrim = { endedAt: 0, durationMs: 0, waitMs: 0, bytesAfterTrim: 0 }
-  for (let bytesBeforeTrim = 0; ; ) {
+  for (let bytesBeforeTrim = 0; ;) {
     await sleep(
       bytesBeforeTrim < pressureThresholdBytes.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min,
       undefined,

@@ -91,7 +91,7 @@ function mixHashByte(hash: number, byte: number): number {
 
 function includesHash(sorted: Int32Array, hash: number): boolean {
   let low = 0
-  for (let high = sorted.length; low < high; ) {
+  for (let high = sorted.length; low < high;) {
     const middle = (low + high) >>> 1
     if ((sorted[middle] ?? 0) < hash) low = middle + 1
     else high = middle

@@ -99,7 +99,7 @@ class FileTransfer {
   async #downloadChunk(target: FileInDownload, from: number): Promise<void> {
     const { withRetries, onBytesReceived } = this.#deps
     const end = Math.min(from + chunkBytes, target.bytes)
-    for (let offset = from; offset < end; ) {
+    for (let offset = from; offset < end;) {
       const bytes = (await withRetries(() => this.#request(target, offset))).subarray(0, end - offset)
       await target.file.write(offset, bytes)
       offset += bytes.length

@@ -87,7 +87,7 @@ export function frameMessage(...parts: readonly Uint8Array[]): readonly Uint8Arr
   /** The payload bytes that the current frame still needs. */
   let frameBytesLeft = 0
   for (const part of parts) {
-    for (let position = 0; position < part.length; ) {
+    for (let position = 0; position < part.length;) {
       if (frameBytesLeft === 0) {
         frameBytesLeft = Math.min(maxPayloadBytes, messageBytesLeft)
         const header = Buffer.allocUnsafe(frameHeaderBytes)

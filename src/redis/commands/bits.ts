@@ -54,7 +54,7 @@ function countSetBits([, key = missingArgument(), ...range]: Args, view: KeyView
   const bitsPerIndex = parseBitsPerIndex(range[2])
   const { from, to } = toOffsetRange(start, endBitOffset, (value.length * 8) / bitsPerIndex)
   let setBitCount = 0
-  for (let bitOffset = from * bitsPerIndex; bitOffset < to * bitsPerIndex; ) {
+  for (let bitOffset = from * bitsPerIndex; bitOffset < to * bitsPerIndex;) {
     const isWholeByte = bitOffset % 8 === 0 && bitOffset + 8 <= to * bitsPerIndex
     setBitCount += isWholeByte ? (setBitsPerByte[value[bitOffset / 8] ?? 0] ?? 0) : getBit(value, bitOffset)
     bitOffset += isWholeByte ? 8 : 1
@@ -128,7 +128,7 @@ const arityByFieldOperation: ReadonlyMap<string, number> = new Map(
 function parseBitFieldOperations(args: Args): readonly BitFieldOperation[] {
   const fieldOperations: BitFieldOperation[] = []
   let overflowMode = 'WRAP'
-  for (let argIndex = 2; argIndex < args.length; ) {
+  for (let argIndex = 2; argIndex < args.length;) {
     const operation = keywordOf(args[argIndex])
     const arity = arityByFieldOperation.get(operation) ?? missingArgument()
     const [, type, position, amount] = args.slice(argIndex, argIndex + arity)

@@ -57,7 +57,7 @@ function pack(typeByte: number, lists: ByteStringLists): Buffer {
 /** Decodes the lists lazily, so that the arguments of a long script are not all in memory at once. */
 function* unpack({ buffer, byteOffset, length }: Uint8Array): Generator<Buffer[], undefined> {
   const bytes = Buffer.from(buffer, byteOffset, length)
-  for (let offset = 1; offset < length; ) {
+  for (let offset = 1; offset < length;) {
     const list: Buffer[] = []
     const itemCount = bytes.readUInt32LE(offset)
     offset += 4

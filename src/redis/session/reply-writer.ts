@@ -98,7 +98,7 @@ export class ReplyWriter {
     const parts = this.#parts
     this.#parts = []
     this.#bufferedBytes = 0
-    for (let partIndex = 0; partIndex < parts.length && this.#socket.writable; ) {
+    for (let partIndex = 0; partIndex < parts.length && this.#socket.writable;) {
       const firstPart = parts[partIndex] ?? ''
       const isLargeValue = typeof firstPart !== 'string' && firstPart.length > maxJoinedWriteBytes
       const endIndex = endIndexOfChunk(parts, partIndex)

@@ -87,7 +87,7 @@ export class WatchedKeys {
         prefixes: [],
         keys: [...this.#watchRevisionByMissingKey.keys()].map(fromLatin1),
       })
-    for (const prefixes = reads.readablePrefixes(permit); prefixes.length > 0; )
+    for (const prefixes = reads.readablePrefixes(permit); prefixes.length > 0;)
       if (
         await this.#wasMissingKeyCreated(permit, oldestRevision, {
           prefixes: prefixes.splice(0, maxWatchRanges),

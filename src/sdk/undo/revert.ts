@@ -29,7 +29,7 @@ export async function revert(
     dryRun: Boolean(options.dryRun),
   }
   let counts = zeroUndoCounts
-  for (let cursor: string | undefined; ; ) {
+  for (let cursor: string | undefined; ;) {
     const page = await backend.revert(store, { ...query, cursor }, { signal })
     counts = addPageToCounts(counts, page)
     await onProgress?.(page.keys, counts)

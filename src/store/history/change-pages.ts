@@ -312,7 +312,7 @@ async function changesWithin(
   }: { readonly low: number; readonly high: number; readonly chainsPerRead: number },
 ): Promise<FoundChange[]> {
   const allChanges: FoundChange[] = []
-  for (let after = low; after < high; ) {
+  for (let after = low; after < high;) {
     const { changes, isEnd } = await changesAfter(view, key, after, chainsPerRead)
     allChanges.push(...changes.filter(({ revision }) => revision <= high))
     after = isEnd ? high : (changes.at(-1)?.revision ?? high)

@@ -68,7 +68,7 @@ export async function readChangedKeys(
     return view.resolveToRevision(from, fromField)
   })
   const reader = new ChangedKeysReader(keyPrefix, query, afterRevision)
-  for (let totalReadCost = 0; ; ) {
+  for (let totalReadCost = 0; ;) {
     const { meta, readCost } = await runInView((view) => reader.read(view).then(() => view))
     totalReadCost += readCost
     if (

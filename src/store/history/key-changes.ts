@@ -32,7 +32,7 @@ export async function followChangeChain<Change extends FoundChange>(
   findChange: (revision: number) => Promise<Change>,
 ): Promise<Change[]> {
   const linkedChanges = [last]
-  for (let { before } = last; before !== undefined && before.metadata.revision > afterRevision; ) {
+  for (let { before } = last; before !== undefined && before.metadata.revision > afterRevision;) {
     const change = await findChange(before.metadata.revision)
     linkedChanges.push(change)
     before = change.before

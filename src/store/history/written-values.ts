@@ -95,7 +95,7 @@ async function scanForward(
     return rows.length === 0 ? undefined : foundCount
   }
   let remainingCount = wanted.length
-  for (let scanBudget = remainingCount * maxWastedScanFraction; scanBudget >= scanCostInLookups; ) {
+  for (let scanBudget = remainingCount * maxWastedScanFraction; scanBudget >= scanCostInLookups;) {
     const foundCount = await runInView(scanNextChunks)
     if (foundCount === undefined) return
     remainingCount -= foundCount

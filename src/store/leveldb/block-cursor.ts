@@ -127,6 +127,6 @@ export function* blockEntries<T>(
   mapEntry: (key: Buffer, entry: BlockCursor) => T,
 ): Generator<T, void> {
   const cursor = new BlockCursor()
-  for (cursor.startBlock(block); cursor.stepToNextEntry(); )
+  for (cursor.startBlock(block); cursor.stepToNextEntry();)
     yield mapEntry(Buffer.from(cursor.key.subarray(0, cursor.keySize + keyTagBytes)), cursor)
 }

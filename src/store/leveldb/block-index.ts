@@ -28,7 +28,7 @@ export class BlockIndex {
     const blockFields = [0, 0, 0]
     const upperBounds = Buffer.allocUnsafe(index.length)
     let usedBytes = 0
-    for (cursor.startBlock(index); cursor.stepToNextEntry(); ) {
+    for (cursor.startBlock(index); cursor.stepToNextEntry();) {
       for (let at = 0; at < cursor.keySize; at++) upperBounds[usedBytes++] = cursor.key[at] ?? 0
       blockFields.push(blockEndOffset(cursor.valueAsBlockHandle), usedBytes, 0)
     }
@@ -45,7 +45,7 @@ export class BlockIndex {
   findBlock(key: Uint8Array): BlockHandle {
     const blockFields = this.#blockFields
     let low = 0
-    for (let high = blockFields.length / 3 - 2; low < high; ) {
+    for (let high = blockFields.length / 3 - 2; low < high;) {
       const middle = (low + high) >>> 1
       const keySummary = blockFields[3 * middle + 2] || this.#computeAndCacheSummary(low, middle, high)
       const order =

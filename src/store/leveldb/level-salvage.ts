@@ -142,7 +142,7 @@ async function readLogs(source: SalvageSource, logs: readonly string[]): Promise
   for (const file of logs) {
     for (const { bytes, isIntact } of salvageBatches(await readReadableParts(source, file))) {
       const formatError = catchFormatError(() => {
-        for (const reader = levelReader(bytes.subarray(batchHeaderSize)); reader.remainingBytes > 0; ) {
+        for (const reader = levelReader(bytes.subarray(batchHeaderSize)); reader.remainingBytes > 0;) {
           const isDeletion = reader.byte() === 0
           const name = reader.lengthPrefixedBytes().toString('latin1')
           const value = isDeletion ? undefined : reader.lengthPrefixedBytes()

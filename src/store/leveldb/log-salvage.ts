@@ -34,7 +34,7 @@ function* recordPartsOf(
 ): Generator<{ readonly bytes: Buffer; readonly type: number | undefined }, void> {
   for (let blockStart = 0; blockStart < file.length; blockStart += blockSize) {
     const block = file.subarray(blockStart, blockStart + blockSize)
-    for (let partOffset = 0; partOffset + headerSize <= block.length; ) {
+    for (let partOffset = 0; partOffset + headerSize <= block.length;) {
       const type = isIntactPartAt(block, partOffset) ? block[partOffset + 6] : undefined
       let partEnd = partOffset + headerSize + block.readUInt16LE(partOffset + 4)
       // The file ends within this part.

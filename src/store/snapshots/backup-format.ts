@@ -275,7 +275,7 @@ export function decodeBackup(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<
  */
 export function hasEmptyKey(chunk: Uint8Array): boolean {
   const source = asBuffer(chunk)
-  for (let offset = 0; offset + rowHeaderSize <= source.length; ) {
+  for (let offset = 0; offset + rowHeaderSize <= source.length;) {
     const keyLength = source.readUInt16BE(offset + 22)
     if (keyLength === 0) return true
     offset += rowHeaderSize + keyLength + source.readUInt8(offset + 24) + source.readUInt32BE(offset + 25)

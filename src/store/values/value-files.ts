@@ -380,7 +380,7 @@ export class ValueFiles {
       }
       return readBuffer.subarray(at - bufferStart, at - bufferStart + length)
     }
-    for (let at = 0; at < end; ) {
+    for (let at = 0; at < end;) {
       if (end - at < rowHeaderBytes) throw corruptStateError(`${fileNameOf(file)} ends within a row`)
       const header = await readBytesAt(at, rowHeaderBytes)
       const crc = header.readUInt32BE(0)

@@ -80,7 +80,7 @@ export async function* readClosedLog(log: {
   const readableLog = { directory, batches: state.batches, salts, readSegment }
   // The tail may replace the last confirmed entries.
   const to = (unconfirmedTail.entries[0]?.index ?? state.lastEntry.index + 1) - 1
-  for (let from = applied.index + 1; from <= to; ) {
+  for (let from = applied.index + 1; from <= to;) {
     const entries = await readEntries(readableLog, { from, to, maxBytes: closedLogStepBytes })
     from += entries.length
     yield entries

@@ -241,7 +241,7 @@ function checkContainsAppliedEntry(
  */
 async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, to: number): Promise<void> {
   await withReader(disk, segment, async (reader) => {
-    for (let offset = segment.firstBatchOffset; offset < to; ) {
+    for (let offset = segment.firstBatchOffset; offset < to;) {
       const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
       if (batch === undefined || offset + batch.bytes > to) {
@@ -334,7 +334,7 @@ async function readTail(
   let hardState: HardState | undefined
   let entries: Entry[] = []
   await withReader(disk, segment, async (reader) => {
-    for (let offset = offsetRange.from; offset < offsetRange.to; ) {
+    for (let offset = offsetRange.from; offset < offsetRange.to;) {
       const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
       if (batch === undefined)

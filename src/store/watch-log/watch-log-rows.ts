@@ -190,7 +190,7 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Wat
   const events: WatchLogEvent[] = []
   let time: number | undefined
   let by: string | undefined
-  for (let rowOffset = sealSize; rowOffset < row.length; ) {
+  for (let rowOffset = sealSize; rowOffset < row.length;) {
     const flags = row[rowOffset] ?? 0
     const type = eventTypes[flags & ~(lastOfRevisionBit | inlineValueBit)]
     assert(type !== undefined, 'An event in a sealed chunk has a type')

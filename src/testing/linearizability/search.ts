@@ -121,7 +121,7 @@ class Search<S, O, R> {
       placedUnknownCounts: this.#unknownOutcomeGroups.map(() => 0),
     }
     const stack: SearchFrame<S>[] = []
-    for (let next: SearchPosition<S> | undefined = start; ; ) {
+    for (let next: SearchPosition<S> | undefined = start; ;) {
       if (next !== undefined) {
         const position = this.#placeReadOnlyCalls(next)
         this.#furthestUnplacedIndex = Math.max(this.#furthestUnplacedIndex, position.firstUnplacedIndex)
@@ -286,7 +286,7 @@ class Search<S, O, R> {
    */
   #connectedKeys(operation: O): ReadonlySet<string> {
     const keys = new Set(this.#model.keys(operation))
-    for (let previousSize = 0; previousSize !== keys.size; ) {
+    for (let previousSize = 0; previousSize !== keys.size;) {
       previousSize = keys.size
       for (const callKeys of this.#keysOfMultiKeyUnknownCalls) {
         if (callKeys.some((key) => keys.has(key))) for (const key of callKeys) keys.add(key)

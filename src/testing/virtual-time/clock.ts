@@ -139,7 +139,7 @@ export class VirtualClock {
   }
 
   async *#intervalTicks(ms: number, value?: unknown, options?: WaitOptions): AsyncGenerator<unknown> {
-    for (let lastTickTime = this.#world.now; ; ) {
+    for (let lastTickTime = this.#world.now; ;) {
       await this.#wait('Timeout', lastTickTime + ms - this.#world.now, undefined, options)
       lastTickTime = this.#world.now
       yield value

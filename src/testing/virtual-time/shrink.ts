@@ -42,9 +42,9 @@ export async function shrink(
     smallestRun.elapsedMs !== originalRun.elapsedMs
   )
     return { run: originalRun, droppedFaultCount: 0, isDeterministic: false }
-  for (let chunkSize = smallestRun.injectedFaultNumbers.length; chunkSize >= 1; ) {
+  for (let chunkSize = smallestRun.injectedFaultNumbers.length; chunkSize >= 1;) {
     const runBeforePass = smallestRun
-    for (let chunkStart = 0; chunkStart < smallestRun.injectedFaultNumbers.length; ) {
+    for (let chunkStart = 0; chunkStart < smallestRun.injectedFaultNumbers.length;) {
       if (!(await stillFailsWithFaults(smallestRun.injectedFaultNumbers.toSpliced(chunkStart, chunkSize))))
         chunkStart += chunkSize
     }

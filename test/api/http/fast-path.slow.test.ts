@@ -372,7 +372,7 @@ test('randomly split pipelined requests get the same responses from the fast pat
     const roundKinds = round % 4 === 0 ? kinds : kinds.slice(0, -1)
     const requests = Array.from({ length: 12 }, () => roundKinds[any(roundKinds.length)]?.() ?? '')
     const chunks: string[] = []
-    for (let rest = requests.join(''); rest.length > 0; ) {
+    for (let rest = requests.join(''); rest.length > 0;) {
       const whole = requests.find((request) => rest.startsWith(request))?.length
       const size = whole !== undefined && random() < 0.7 ? whole : 1 + any(2000)
       chunks.push(rest.slice(0, size))

@@ -93,7 +93,7 @@ async function compareAt(
   const expected = new Map(past.at(at, records))
   const listed: ItemOrMetadata[] = []
   const limit = 2 + (expected.size >> 2)
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const page = await state.reads.readHistory({
       type: 'list',
       store,

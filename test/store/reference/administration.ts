@@ -113,7 +113,7 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
         }
       }
       const revokedNames = new Set([name])
-      for (let size = 0; size !== revokedNames.size; ) {
+      for (let size = 0; size !== revokedNames.size;) {
         size = revokedNames.size
         for (const one of model.tokens) if (revokedNames.has(one.mintedBy ?? '')) revokedNames.add(one.name)
       }

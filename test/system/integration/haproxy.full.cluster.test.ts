@@ -61,7 +61,7 @@ async function connectRedis(): Promise<RespClient> {
 /** Writes again and again until `until` settles, and once more. Resolves with the longest pause, in seconds. */
 async function longestPause(until: Promise<void>, write: () => Promise<boolean>): Promise<number> {
   let longestMs = 0
-  for (let isLast = false; !isLast; ) {
+  for (let isLast = false; !isLast;) {
     isLast = await Promise.race([until.then(() => true), delay(100, false)])
     const startedAt = performance.now()
     await eventually(async () => expect(await write()).toBe(true), patience)

@@ -44,7 +44,7 @@ async function list(
   secret = cluster.real.token,
 ): Promise<readonly Row[]> {
   const rows: Row[] = []
-  for (let next = path; ; ) {
+  for (let next = path; ;) {
     const page = await cluster.admin<Record<string, Row[]> & { cursor?: string }>('GET', next, { secret })
     rows.push(...(page[field] ?? []))
     if (page.cursor === undefined) return rows

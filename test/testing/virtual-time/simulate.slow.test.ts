@@ -185,7 +185,7 @@ describe('a failure', async () => {
     [
       'a busy loop',
       () => {
-        for (const start = Date.now(); Date.now() === start; );
+        for (const start = Date.now(); Date.now() === start;);
       },
       /must await a timer/,
     ],

@@ -1,9 +1,9 @@
 // What: corks each socket during writes, so that libp2p's small writes leave in one packet.
 //
-// Why: noise writes the length and the payload of a frame separately, each with its own system call and
-// packet.
+// Why: each frame otherwise has its own system call and packet, and a node often writes several in one turn
+// of the event loop.
 //
-// Until: `@libp2p/noise` writes a frame in one call. Then at most `flushSoon` is still needed.
+// Until: `@libp2p/tcp` combines the frames of one turn, and not only the parts of one frame.
 
 import { Socket } from 'node:net'
 

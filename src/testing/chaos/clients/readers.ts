@@ -48,7 +48,7 @@ export class ListingAndWatchClients {
     const includesValues = random.happens(0.6)
     const path = `keys?prefix=${prefix}&values=${includesValues}&limit=${random.pick([25, 1000])}`
     let afterKey: string | undefined
-    for (let cursorParameter = ''; ; ) {
+    for (let cursorParameter = ''; ;) {
       const minRevision = this.#acknowledgedRevision()
       const { keys, revision, cursor } = (await (
         await this.#getFromRandomNode(iteration, path + cursorParameter)

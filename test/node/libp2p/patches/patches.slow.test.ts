@@ -4,14 +4,13 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { ConnectionEncrypter, Stream } from '@libp2p/interface'
+import type { ConnectionEncrypter } from '@libp2p/interface'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import * as fc from 'fast-check'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { SocketCorker } from '../../../../src/node/libp2p/patches/corking.ts'
 import { stopAtLastFrame } from '../../../../src/node/libp2p/patches/last-frame.ts'
 import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
-import { batchWindowUpdates } from '../../../../src/node/libp2p/patches/window-updates.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
 
@@ -23,25 +22,27 @@ afterEach(() => {
 type Conversation = {
   readonly messages: number
   readonly bytes: number
-  /** Applies patches before the first message: to the sender's connection, and to the receiver's stream. */
+  /** Applies patches to the sender's connection, before the first message. */
   readonly sender?: (pair: PlainPair) => void
-  readonly receiver?: (stream: Stream) => void
   readonly encrypter?: ((encrypter: ConnectionEncrypter) => ConnectionEncrypter) | undefined
 }
 
-/** Sends this many messages, each after the previous one has arrived. */
-async function converse({ messages, bytes, sender, receiver, encrypter }: Conversation): Promise<void> {
+/** Sends this many messages in two frames each, and each after the previous one has arrived. */
+async function converse({ messages, bytes, sender, encrypter }: Conversation): Promise<void> {
   let received = 0
-  await using pair = await PlainPair.start((stream) => {
-    receiver?.(stream)
-    stream.addEventListener('message', ({ data }) => {
-      received += data.byteLength
-    })
-  }, encrypter)
+  await using pair = await PlainPair.start(
+    (stream) => {
+      stream.addEventListener('message', ({ data }) => {
+        received += data.byteLength
+      })
+    },
+    { patch: encrypter },
+  )
   sender?.(pair)
   const stream = await pair.open()
   for (let at = 1; at <= messages; at++) {
-    stream.send(new Uint8Array(bytes))
+    stream.send(new Uint8Array(1))
+    stream.send(new Uint8Array(bytes - 1))
     await eventually(() => expect(received).toBe(at * bytes), { pauseMs: 1 })
   }
 }
@@ -62,7 +63,7 @@ describe('the patch that batches socket writes (corking)', () => {
     return all.flatMap(({ mock }) => mock.contexts).filter((at) => at === socket).length
   }
 
-  it('a corked socket sends a frame in one system call, where unpatched libp2p takes two', async () => {
+  it('a corked socket sends two frames in one system call, where unpatched libp2p takes two', async () => {
     expect(await calls(true)).toBeLessThan(75)
     expect(await calls(false)).toBeGreaterThanOrEqual(100)
   })
@@ -126,30 +127,6 @@ describe('a socket', () => {
     expect(socket.writableCorked).toBe(0)
     socket.destroy()
     server.close()
-  })
-})
-
-describe("the patch that batches yamux's flow-control window updates", () => {
-  /** Counts the window updates that the receiver of one megabyte sends. */
-  async function updates(isSparing: boolean): Promise<number> {
-    let created = 0
-    const receiver = (stream: Stream) => {
-      const update: unknown = Reflect.get(stream, 'sendWindowUpdate')
-      if (typeof update !== 'function') throw new Error('yamux has no sendWindowUpdate any more')
-      const counted = () => {
-        created += 1
-        Reflect.apply(update, stream, [])
-      }
-      Object.defineProperty(stream, 'sendWindowUpdate', { value: counted, configurable: true })
-      if (isSparing) batchWindowUpdates(stream)
-    }
-    await converse({ messages: 256, bytes: 4_096, receiver })
-    return created
-  }
-
-  it('sends at most 16 window updates for a megabyte, where unpatched yamux sends one per chunk', async () => {
-    expect(await updates(true)).toBeLessThanOrEqual(16)
-    expect(await updates(false)).toBeGreaterThanOrEqual(256)
   })
 })
 

@@ -1,13 +1,26 @@
 // Two unpatched libp2p nodes on loopback, as the baseline for the tests of patches.
 
 import { Socket } from 'node:net'
-import type { Connection, ConnectionEncrypter, Stream, StreamMuxer } from '@libp2p/interface'
+import type {
+  Connection,
+  ConnectionEncrypter,
+  Stream,
+  StreamMuxer,
+  StreamMuxerFactory,
+} from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
 import { createLibp2p, type Libp2p } from 'libp2p'
 
 const protocol = '/plain/1'
+
+const plainMuxer = yamux({ streamOptions: { maxStreamWindowSize: 256 * 1_024 } })
+
+type Parts = {
+  readonly patch?: ((encrypter: ConnectionEncrypter) => ConnectionEncrypter) | undefined
+  readonly muxer?: () => StreamMuxerFactory
+}
 
 export class PlainPair implements AsyncDisposable {
   readonly #nodes: readonly [Libp2p, Libp2p]
@@ -21,14 +34,14 @@ export class PlainPair implements AsyncDisposable {
   /** Starts and connects both nodes. `onStream` is called with each stream that the second node accepts. */
   static async start(
     onStream: (stream: Stream) => void,
-    patch = (encrypter: ConnectionEncrypter) => encrypter,
+    { patch = (encrypter) => encrypter, muxer = plainMuxer }: Parts = {},
   ): Promise<PlainPair> {
     const make = () =>
       createLibp2p({
         addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
         transports: [tcp()],
         connectionEncrypters: [(components) => patch(noise()(components))],
-        streamMuxers: [yamux({ streamOptions: { maxStreamWindowSize: 256 * 1_024 } })],
+        streamMuxers: [muxer],
         connectionMonitor: { enabled: false },
       })
     const [one, other] = await Promise.all([make(), make()])

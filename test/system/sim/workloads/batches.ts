@@ -35,10 +35,10 @@ export class BatchClients {
   async #loop(client: string): Promise<void> {
     const random = this.#random
     const session = client.repeat(22)
-    for (let isOpen = false; !isOpen && !this.#isStopped; )
+    for (let isOpen = false; !isOpen && !this.#isStopped;)
       isOpen = (await this.#send([{ type: 'openSession', token, session }])).some((one) => 'value' in one)
     let counter = 0n
-    for (let seq = 0; !this.#isStopped; ) {
+    for (let seq = 0; !this.#isStopped;) {
       const acked = seq
       const writes = Array.from({ length: 2 + random.below(8) }, (): Write => {
         const write = this.#draw(Buffer.from(`batch ${client}`), counter)
@@ -78,7 +78,7 @@ export class BatchClients {
   }
 
   async #sendUntilDecided(writes: readonly Write[]): Promise<void> {
-    for (let open = writes; open.length > 0 && !this.#isStopped; ) {
+    for (let open = writes; open.length > 0 && !this.#isStopped;) {
       const results = await this.#send(open.map(({ command }) => command))
       const isResponseLost = this.#random.happens(0.2)
       open = open.filter((write, at) => {
