@@ -3,7 +3,7 @@
 
 FROM rclone/rclone:1.76.1 AS rclone
 
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 # The dependencies come from the lock file, because installing the tarball would resolve them anew.
 # LevelDB's binary is in its package, and nothing else needs a script.
 WORKDIR /opt/trivet/lib/node_modules/trivet
@@ -14,10 +14,13 @@ WORKDIR /build
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY . .
+# Node needs libatomic, which Debian's image lacks. Its folder depends on the processor.
+RUN install -D -t /opt/libatomic /usr/lib/*-linux-gnu/libatomic.so.1
 RUN npm pack --loglevel warn && tar -xzf trivet-*.tgz --strip-components 1 -C /opt/trivet/lib/node_modules/trivet
 
 FROM debian:bookworm-slim
 COPY --from=build /usr/local/bin/node /usr/local/bin/node
+COPY --from=build /opt/libatomic /usr/lib
 COPY --from=build /usr/local/LICENSE /usr/local/share/doc/node/LICENSE
 # For backups to object storage. Debian's image has no CAs.
 COPY --from=rclone /usr/local/bin/rclone /usr/local/bin/rclone

@@ -49,8 +49,7 @@ export async function bundleExecutable(paths: {
     platform: 'node',
     tsconfig: false,
     external,
-    // Node 22 has no `using`.
-    transform: { target: 'node22.18' },
+    transform: { target: 'node26' },
     plugins: [ownPaths(source), packagePaths],
     onLog: (_level, { message }) => {
       throw new Error(message)

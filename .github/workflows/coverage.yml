@@ -13,7 +13,7 @@ jobs:
   coverage:
     runs-on: ubuntu-24.04
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # Tests kill processes, and an init process must collect them.
       options: --init
     timeout-minutes: 90

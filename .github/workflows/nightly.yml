@@ -29,7 +29,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci --no-audit --no-fund
       - run: npm run soak -- --minutes 60 --out soak
       - uses: actions/upload-artifact@v7
@@ -48,7 +48,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci --no-audit --no-fund
       # The first seed follows from the number of the run, so running a failed job again repeats its seeds.
       - run: npm run sim -- --seed "$((10000000 + 2000 * GITHUB_RUN_NUMBER))" --seeds 2000 --jobs "$(nproc)" --all
@@ -62,7 +62,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci --no-audit --no-fund
       - run: npm run search -- --states 300000
       # A sample of each step reaches longer schedules. The seed is the number of the run.
@@ -78,7 +78,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq nginx python3-venv
       - run: npm ci --no-audit --no-fund
       - run: npm run test:nightly

@@ -169,7 +169,10 @@ unpack() {
   trap 'rm -rf "$upload"' EXIT
   tar -xzf "$1" -C "$upload" --no-same-owner
   chmod -R u=rwX,go=rX "$upload/trivet"
-  "$upload/trivet/trivet" --version
+  "$upload/trivet/trivet" --version || {
+    ldconfig -p | grep -q libatomic.so.1 || echo 'Node needs libatomic: install the package libatomic1 or libatomic on all machines, and deploy again.' >&2
+    exit 1
+  }
   sync -f "$upload"
   mv -T "$upload/trivet" "$releases/$2"
   relabel "$releases/$2"

@@ -17,7 +17,10 @@ export const downloads = {
   programs: join(cache, 'programs'),
   debian: join(cache, 'debian'),
   npm: join(cache, 'npm'),
+  node24: join(cache, 'node24'),
 } as const
+
+export const libatomic = '/usr/lib/x86_64-linux-gnu/libatomic.so.1'
 
 /** An earlier release. Its image is tagged with its version, as its chart expects. */
 export type Release = {

@@ -115,6 +115,9 @@ async function obstacles(): Promise<void> {
     /does not have that address/,
   )
   await run(`find /machines/?/{etc,opt,var/lib} . -name 'trivet*' -o -name 'ca.*'`, /^$/)
+  const library = '/usr/lib/x86_64-linux-gnu/libatomic.so.1.2.0'
+  await fails(`machine on 2 'mv ${library} /root && ldconfig' && ${deploy}`, /install the package libatomic1/)
+  await run(`machine on 2 'mv /root/libatomic* ${library} && ldconfig'`)
 
   const peerPort = (verb: string) =>
     `machine on 3 'for end in sport dport; do ip rule ${verb} $end 7101 blackhole; done'`

@@ -1,10 +1,10 @@
 // Tests the package `trivet-sdk` in each supported environment: Node 20, Bun, Deno, Jest, TypeScript with
 // CommonJS, and Cloudflare's workerd.
 
-import { existsSync, globSync } from 'node:fs'
+import { globSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { createRequire } from 'node:module'
-import { delimiter, join } from 'node:path'
+import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
@@ -13,7 +13,7 @@ import { FaultProxy } from '../../support/fault-proxy.ts'
 import { freePorts } from '../../support/ports.ts'
 import { startProcessCluster } from '../../support/process-cluster.ts'
 import { caOf, nodeWith } from '../../support/tls-node.ts'
-import { install, root, run, sdkUser, serve, writeFiles } from './sdk-user.ts'
+import { install, installNode, root, run, sdkUser, serve, writeFiles } from './sdk-user.ts'
 
 const cwd = await sdkUser()
 const cluster = await startProcessCluster({ nodes: 1, threads: 2, seconds: 120 })
@@ -96,13 +96,17 @@ it('the SDK package has no dependencies, is under 2 MiB, includes types, and tal
 })
 
 describe('inside its hosts', () => {
-  beforeAll(() => install(cwd, 'hosts'), 900_000)
+  let node20: string
+  beforeAll(async () => {
+    await install(cwd, 'hosts')
+    node20 = join(await installNode('20.19.0', join(cwd, 'node20')), 'node')
+  }, 900_000)
 
   it.each(['(name) => import(name)', 'require'])(
     'the SDK package runs on Node 20, loaded by %s',
     async (load) => {
       await writeFiles(cwd, { 'program.js': `${program(load)}main().then(console.log)` })
-      expect(await run(await findNode20(), ['--no-experimental-require-module', 'program.js'], { cwd })).toBe(
+      expect(await run(node20, ['--no-experimental-require-module', 'program.js'], { cwd })).toBe(
         `${printed}\n`,
       )
     },
@@ -249,12 +253,4 @@ async function startWorker(date: string, source: string) {
     url: `http://${address}`,
   })
   return { output, get: async (path: string) => (await fetch(`http://${address}/${path}`)).text() }
-}
-
-async function findNode20(): Promise<string> {
-  for (const folder of (process.env['PATH'] ?? '').split(delimiter)) {
-    const node = join(folder, 'node')
-    if (existsSync(node) && (await run(node, ['--version'], { cwd })).startsWith('v20.')) return node
-  }
-  throw new Error('This test needs Node 20 in any folder of PATH, also in the last one')
 }
