@@ -22,5 +22,6 @@ it('a stream keeps its window if half of it is used within a few round trips', a
     stream.send(piece)
     await eventually(() => expect(traffic.receivedBytes).toBe(sent), { pauseMs: 1 })
   }
-  expect(await accepted.promise).toMatchObject({ recvWindow: windowBytes })
+  // Nodes of earlier releases assume this size.
+  expect(await accepted.promise).toMatchObject({ recvWindow: 32 * 2 ** 20 })
 })
