@@ -25,10 +25,10 @@ async function harm(install: string): Promise<void> {
     printf 'Host 10.0.0.3\\n User admin\\n' > ~/.ssh/config`)
   const isScript = install !== deploy
   if (isScript) {
-    await fails(`TRIVET_HOLD_UPGRADE=true ${install}`, /n2 has stopped with an error.*needs Node/s)
+    await fails(install, /needs Node 26 or later, and .* has Node 20/)
     await run('machine on 2 rm /usr/local/sbin/node')
   }
-  await run(isScript ? install : `${install} --hold`)
+  await run(isScript ? `TRIVET_HOLD_UPGRADE=true ${install}` : `${install} --hold`)
   logIn()
   await withoutRestart(async () => {
     await fails(`mkdir ../second && cd ../second && ${prepare} && ${install}`, /has the key of peer/)
