@@ -61,6 +61,8 @@ export class ProbeServer {
 
   private constructor(server: Server, options: ProbeServerOptions) {
     this.#server = server
+    // `close` would end the connections that have not sent their request yet.
+    server.closeIdleConnections = () => {}
     server.on('connection', (socket) => this.#track(socket, options))
     server.on('checkContinue', (request, response) => respond(request, response, options).end())
     server.on('request', (request, response) => {
