@@ -15,14 +15,24 @@ export type Route = (typeof routes)[number]
 type Pool = { destroy(): Promise<void> }
 type Connect = (to: { hostname: string }, done: (error: Error | null, socket?: Duplex) => void) => void
 
-export const globalDispatcher = Symbol.for('undici.globalDispatcher.1')
+/** `fetch` uses the pool under the first symbol. The SDK uses a wrapper of it, under the second. */
+export const dispatcherSymbols = [
+  Symbol.for('undici.globalDispatcher.2'),
+  Symbol.for('undici.globalDispatcher.1'),
+] as const
 
-// Node creates its pool at the first use of a class of `fetch`, and does not export the class of the pool.
+// Node creates its pool at the first use of a class of `fetch`, and exports neither class.
 new Headers()
-const Agent: new (options: { connect: Connect; headersTimeout: 0; bodyTimeout: 0 }) => Pool = Reflect.get(
-  globalThis,
-  globalDispatcher,
-).constructor
+const [Agent, Wrapper] = dispatcherSymbols.map((symbol) => Reflect.get(globalThis, symbol).constructor) as [
+  new (options: { connect: Connect; headersTimeout: 0; bodyTimeout: 0 }) => Pool,
+  new (pool: Pool) => object,
+]
+
+/** Makes `fetch` and the SDK use this pool. */
+export function setGlobalPool(pool: Pool): void {
+  Reflect.set(globalThis, dispatcherSymbols[0], pool)
+  Reflect.set(globalThis, dispatcherSymbols[1], new Wrapper(pool))
+}
 
 const minCompressedBytes = 1024
 const maxStreamMs = 15_000

@@ -13,7 +13,7 @@ import { Actor, isTrackedKey, type Pair, type Run } from './actor.ts'
 import { type Event, type EventName, events, serviceToken } from './events.ts'
 import { newJob, writeIdOf } from './model.ts'
 import { type PartName, parts } from './parts.ts'
-import { globalDispatcher, Network, type Route, routes } from './routes.ts'
+import { dispatcherSymbols, Network, type Route, routes, setGlobalPool } from './routes.ts'
 import { Site } from './site.ts'
 
 export type Draw = { readonly first: PartName; readonly second: PartName; readonly route: Route }
@@ -68,8 +68,10 @@ function runWorld(seed: number, delayMs: number): readonly string[] {
     clock.install(overrides)
     installRandomness(overrides, world)
     catchUncaught(overrides, fail)
-    const real = Reflect.get(globalThis, globalDispatcher)
-    overrides.onRunEnd(() => Reflect.set(globalThis, globalDispatcher, real))
+    for (const symbol of dispatcherSymbols) {
+      const real = Reflect.get(globalThis, symbol)
+      overrides.onRunEnd(() => Reflect.set(globalThis, symbol, real))
+    }
   }
   Overrides.runWith(install, () => {
     let isDone = false
@@ -93,7 +95,7 @@ async function runScenario(
 ): Promise<void> {
   const random = site.world.random()
   const network = new Network(site, site.world.random(), delayMs)
-  Reflect.set(globalThis, globalDispatcher, network.pool)
+  setGlobalPool(network.pool)
   await site.start()
   const { secret } = await site.admin.mintToken(serviceToken)
   const drawn = drawOf(seed)
