@@ -227,7 +227,7 @@ show_log() { journalctl --unit "$1" --lines 15 --output cat --no-pager; }
 # Prints the release's Node. After an install with npm, the machine has its own.
 node_program() {
   node=$(dirname "$(readlink -f $link)")/node
-  if [ -f "$node" ]; then echo "$node"; else echo node; fi
+  if [ -L $link ] && [ -f "$node" ]; then echo "$node"; else echo node; fi
 }
 
 # run_javascript BASE64 ARGUMENT
