@@ -454,7 +454,7 @@ const tableRows = {
         name,
         issuer: issuer.url,
         audience: 'trivet',
-        stores: [{ store: 'small', prefix: '{sub}/' }],
+        stores: [{ store: 'small', prefix: 'subjects/{sub}/' }],
       }
       await state.mint(name, { stores: ['small'], mint: true })
       state.afterRow(() => issuer[Symbol.dispose]())
