@@ -99,9 +99,9 @@ function wholeNumber({ flag, given }: Flag<string>, least = 0): number {
 async function findEngines({ systems, release }: Options): Promise<Engine[]> {
   const engines: Engine[] = []
   if (systems.includes('trivet')) {
-    await thisTrivet()
+    const version = `${(await thisTrivet()).version}, commit ${await commitOf(root)}`
     // Started like the release, which is without the Redis protocol.
-    engines.push({ ...(await trivetAt(root)), name: 'Trivet', version: `commit ${await commitOf(root)}` })
+    engines.push({ ...(await trivetAt(root)), name: 'Trivet', version })
   }
   if (systems.includes('release') && release !== undefined) {
     const engine = await trivetAt(release)

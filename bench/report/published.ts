@@ -156,11 +156,15 @@ export function publishedSections(
   const programRows = (names: readonly ProgramName[], roundTripMs: number): Row[] =>
     names.map((name) => programRow(programs.samples, name, roundTripMs))
   const failoverRows = failovers.map((load) => loadRow(summarize(failover.samples), load))
-  const version = `Trivet ${loads.facts['Trivet']}`
-  const failoverVersion = `Trivet ${failover.facts['Trivet']}`
+  const version = trivetOf(loads)
   const tableOf = (rows: readonly Row[], options: TableOptions = {}) =>
     comparisonTable(rows, { version, ...options })
   const allPrograms = Object.keys(tasks) as ProgramName[]
+  const programTable = (roundTripMs: number): string =>
+    tableOf(programRows(allPrograms, roundTripMs), {
+      title: `round trip of ${roundTripMs} ms`,
+      version: trivetOf(programs),
+    })
   const summary = [
     ...programRows(['caller-at-leader', 'many-callers', 'bulk-load', 'listing'], 2),
     ...failoverRows,
@@ -168,7 +172,7 @@ export function publishedSections(
   ]
   const summaryTable = comparisonTable(summary, { withRange: false })
   const summaryMethod = [
-    `Three nodes of each system share one machine (${loads.facts['processor']}), with fsync on.`,
+    'Three nodes of each system share one small machine, with fsync on. Compare only within a row.',
     'For the first four rows, the benchmark imitates a network: it adds 2 ms to each round trip between nodes.',
     'The other rows have no added delay. Each figure is the median of several runs.',
     ...(summaryTable.includes('inconclusive')
@@ -178,13 +182,13 @@ export function publishedSections(
   return {
     'README.md': { speed: `${summaryTable}\n\n${summaryMethod}` },
     'docs/performance.md': {
-      near: tableOf(programRows(allPrograms, 2), { title: 'round trip of 2 ms' }),
-      far: tableOf(programRows(allPrograms, 20), { title: 'round trip of 20 ms' }),
+      near: programTable(2),
+      far: programTable(20),
       sdk: tableOf(loadRows(sdkLoads), { title: 'calls a second', others: ['etcd', 'NATS'] }),
       http: tableOf(loadRows(httpLoads), { title: 'requests a second' }),
       redis: tableOf(loadRows(redisLoads), { title: 'commands a second', others: ['redis-server'] }),
       watch: tableOf(loadRows(watchLoads), { title: 'from a write to its event' }),
-      failover: tableOf(failoverRows, { version: failoverVersion }),
+      failover: tableOf(failoverRows, { version: trivetOf(failover) }),
       recovery: tableOf(loadRows(starts)),
       resources: tableOf(loadRows(resources), { title: 'for each node' }),
       'large-requests': largeRequestTable(measured, version),
@@ -275,30 +279,33 @@ function largeRequestTable(measured: readonly Measured[], version: string): stri
 }
 
 function methodTable(programs: Result<ProgramSample>, { loads, failover }: LoadsResults): string {
-  const { name, facts, notes } = loads
   const trials = failover.samples.filter(
     ({ scenario, system }) => scenario.endsWith('(SIGSTOP)') && system === 'Trivet',
   ).length
-  const nats = notes.map((note) => /^NATS is ([^,]+)/.exec(note)?.[1]).find(Boolean)
-  const versions = [
-    `Trivet ${facts['Trivet']} on Node ${facts['Node']}`,
-    `etcd ${facts['etcd']?.split(',')[0] ?? notMeasured}`,
-    `NATS ${nats ?? notMeasured}`,
+  const nats = loads.notes.map((note) => /^NATS is ([^,]+)/.exec(note)?.[1]).find(Boolean)
+  const rowOf = (label: string, run: Result<unknown>, rounds: string, moreVersions = ''): string[] => [
+    `[${label}](../bench/results/${run.name}.md)`,
+    rounds,
+    `${trivetOf(run)} on Node ${run.facts['Node']}, etcd ${versionOf(run, 'etcd')}${moreVersions}`,
+    `${run.facts['processor']}, ${run.facts['memory']} of memory`,
   ]
-  const report = (file: string): string => `[full report](../bench/results/${file}.md)`
+  const roundsOf = ({ facts }: Result<unknown>): number => Number.parseInt(facts['rounds'] ?? '', 10)
   return table([
-    ['what', 'in these runs'],
-    ['---', '---'],
-    ['machine', `${facts['processor']}, ${facts['memory']} of memory`],
-    ['system', `${facts['system']}`],
-    ['versions', versions.join(', ')],
-    ['ordinary programs', `${programs.facts['rounds']?.split(',')[0]} rounds (${report(programs.name)})`],
-    [
-      'failover',
-      `${trials} trials of Trivet ${failover.facts['Trivet']} on ${failover.facts['processor']} (${report(failover.name)})`,
-    ],
-    ['other loads', `at least ${facts['rounds']?.split(' ')[0]} rounds, unless noted (${report(name)})`],
+    ['full report', 'rounds', 'versions', 'machine'],
+    ['---', '---', '---', '---'],
+    rowOf('ordinary programs', programs, `${roundsOf(programs)}`),
+    rowOf('failover', failover, `${trials}`),
+    rowOf('other loads', loads, `at least ${roundsOf(loads)}, unless noted`, `, NATS ${nats ?? notMeasured}`),
   ])
+}
+
+/** The version of a system in a run, without the commit or the flags that follow it. */
+function versionOf({ facts }: Result<unknown>, system: 'Trivet' | 'etcd'): string {
+  return facts[system]?.split(',')[0] ?? notMeasured
+}
+
+function trivetOf(run: Result<unknown>): string {
+  return `Trivet ${versionOf(run, 'Trivet')}`
 }
 
 function format(value: number): string {

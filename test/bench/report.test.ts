@@ -143,8 +143,15 @@ describe('the published tables', () => {
       ],
     })
     const loads = runOf('1.0.0', 111)
-    const pages = publishedSections({ ...loads, samples: [] }, { loads, failover: runOf('2.0.0', 222) })
-    const { failover, method: _, ...others } = pages['docs/performance.md'] ?? {}
+    const programs = {
+      name: 'programs',
+      facts: { Trivet: '3.0.0, commit abc', processor: 'Z80' },
+      samples: [],
+    }
+    const pages = publishedSections(programs, { loads, failover: runOf('2.0.0', 222) })
+    const { near, far, failover, method, ...others } = pages['docs/performance.md'] ?? {}
+    for (const table of [near, far]) expect(table).toContain('| Trivet 3.0.0 |')
+    expect(method).toMatch(/ordinary programs.*Trivet 3\.0\.0 .*Z80/)
     expect(failover).toMatch(/Trivet 2\.0\.0.*leader freezes \| 222 ms/s)
     for (const table of Object.values(others)) expect(table).toContain('Trivet 1.0.0')
   })
