@@ -21,10 +21,10 @@ async function compiled(): Promise<string> {
 }
 
 /**
- * Returns the median size of the young generation, in MB, in a process that runs `first` and then creates
- * many surviving objects. The median is used because the size can briefly double while V8 copies objects.
+ * Returns the upper quartile of the young generation's size, in MB, in a process that runs `first` and then creates
+ * many surviving objects. The peak would not do, because the size can briefly double while V8 copies objects.
  */
-async function medianYoungMb(first: string, module: string): Promise<number> {
+async function usualYoungMb(first: string, module: string): Promise<number> {
   const script = `
     import { getHeapSpaceStatistics } from 'node:v8'
     import { setImmediate as soon } from 'node:timers/promises'
@@ -33,24 +33,28 @@ async function medianYoungMb(first: string, module: string): Promise<number> {
     ${first}
     const kept = []
     const sizes = []
-    for (let turn = 0; turn < 150; turn++) {
+    for (let turn = 0; turn < 450; turn++) {
       for (let n = 0; n < 10_000; n++) kept[(turn * 7919 + n) % 100_000] = { turn, n: [n] }
       sizes.push(size())
+      // After a full collection, V8 reports only a part of the space as committed.
+      if (turn % 100 === 99) gc()
       await soon()
     }
-    console.log(sizes.slice(50).toSorted((a, b) => a - b)[50] / 1e6)
+    console.log(sizes.slice(50).toSorted((a, b) => a - b)[300] / 1e6)
   `
-  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
+  // Otherwise V8 sometimes moves this allocation to the old generation, and the young one stops growing by itself.
+  const flags = ['--expose-gc', '--no-allocation-site-pretenuring', '--input-type=module']
+  const { stdout } = await promisify(execFile)(process.execPath, [...flags, '-e', script])
   return Number(stdout)
 }
 
 it("V8's young generation stays small at startup, and grows only to a limit under load", async () => {
   const module = await compiled()
-  expect(await medianYoungMb('stopYoungGenerationGrowth()', module)).toBeLessThan(8)
-  const bounded = await medianYoungMb('adaptHeapToLoad()', module)
+  expect(await usualYoungMb('stopYoungGenerationGrowth()', module)).toBeLessThan(8)
+  const bounded = await usualYoungMb('adaptHeapToLoad()', module)
   expect(bounded).toBeGreaterThan(8)
   expect(bounded).toBeLessThan(35)
-  expect(await medianYoungMb('', module)).toBeGreaterThan(bounded)
+  expect(await usualYoungMb('', module)).toBeGreaterThan(bounded)
 }, 30_000)
 
 it('every V8 flag that the server sets exists in the running version of Node.js', async () => {
