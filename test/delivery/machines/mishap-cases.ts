@@ -173,10 +173,10 @@ async function interruptedInstall(): Promise<void> {
 }
 
 async function interruptedUpgrade(): Promise<void> {
-  await installRelease('0.5.0')
+  await installRelease('0.6.0')
   await besideWriter(() => interruptEachStep(deploy))
   await run(deploy, /nothing to do.*3 of 3/s)
-  await run('trivet status', /is open.*n1, n2, n3 run with --hold-upgrade/s)
+  await run('trivet status', /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s)
 }
 
 /** Stands in for gigabytes of data: for three minutes, each read of a node's state or log takes 15 s. */
