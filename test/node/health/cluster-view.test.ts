@@ -134,6 +134,24 @@ describe("a node's view of the other members", () => {
     expect(view.clockOffsets([])).toEqual({ clock: undefined, time: undefined })
   })
 
+  it.each([
+    ['no other count', undefined, 995_100],
+    ['a higher count', 998_000, 998_100],
+    ['a count between the clocks', 990_000, 990_100],
+    ['a count below both clocks', 300_000, 400_100],
+  ])(
+    "a new leader follows one clock that is behind only as far as a member's count does (rule 23): %s",
+    (_, time, expected) => {
+      const { clock, view } = setUp()
+      view.onStatus('c', status({ time: 995_000 }), own(10))
+      view.forgetNonMembers(members.slice(0, 2))
+      view.onStatus('b', status({ clock: 400_000, ...(time && { time }) }), own(10))
+      clock.now += 100
+      clock.wall += 100
+      expect(view.nextEntryTime(members, 0)).toBe(expected)
+    },
+  )
+
   it('adopts the cluster time that the leader reports, so that the next leader continues from it (rule 23)', () => {
     const { clock, view } = setUp()
     view.onStatus('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))

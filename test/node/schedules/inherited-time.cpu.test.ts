@@ -167,6 +167,35 @@ it(
   }),
 )
 
+it(
+  "one right clock does not make a leader jump to its own older count, if a member has the last leader's time (rule 23)",
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    cluster.partition(['n3'], ['n1', 'n2'])
+    await cluster.set('n1', 'the last log time', 'v')
+    await cluster.crash('n1', 'n2')
+    for (const id of ['n1', 'n2']) cluster.machine(id).clockOffsetMs = -600_000
+    await delay(15_000)
+    await startNodes(cluster, 'n1', 'n2')
+    await makeLeader(cluster, 'n2')
+    await delay(65_000)
+    const lifetime = await lifetimeOf(cluster, async () => {
+      cluster.network.change({
+        tap(_from, _to, sent) {
+          if (sent.type === 'status' && sent.role === 'leader') Reflect.deleteProperty(sent, 'time')
+        },
+      })
+      cluster.network.heal()
+      await delay(1000)
+      await cluster.crash('n2')
+      // By then the clock of n2 no longer counts.
+      await delay(4000)
+      await makeLeader(cluster, 'n3')
+    })
+    expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
+
 it.each([
   ["the frozen node's clock", 'n1', -600_000],
   ["the leader's clock", 'n2', 600_000],
