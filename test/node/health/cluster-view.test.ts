@@ -152,6 +152,36 @@ describe("a node's view of the other members", () => {
     },
   )
 
+  it('a new leader does not continue from counts that are above all clocks (rule 23)', () => {
+    const { view } = setUp()
+    view.onStatus('b', status({ time: 1_010_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(1_000_000)
+  })
+
+  it('the lowest count backs the lower of two middle clocks (rule 23)', () => {
+    const { view } = setUp()
+    const four = [...members, ...members.slice(0, 1).map((member) => ({ ...member, peer: 'd' }))]
+    view.onStatus('b', status({ time: 995_000 }), own(10))
+    view.onStatus('c', status({ clock: 400_000, time: 990_000 }), own(10))
+    view.onStatus('d', status({ clock: 400_000, time: 995_000 }), own(10))
+    expect(view.nextEntryTime(four, 0)).toBe(990_000)
+  })
+
+  it('the count of a member that has gone silent does not back a clock that is behind (rule 23)', () => {
+    const { clock, view } = setUp()
+    view.onStatus('c', status({ time: 990_000 }), own(10))
+    clock.now += 4000
+    clock.wall += 4000
+    view.onStatus('b', status({ clock: 400_000, time: 1_004_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(1_004_000)
+  })
+
+  it('a new leader takes the lower of two middle clocks if no node has counted (rule 23)', () => {
+    const { view } = setUp()
+    view.onStatus('b', status({ clock: 9_000_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(1_000_000)
+  })
+
   it('adopts the cluster time that the leader reports, so that the next leader continues from it (rule 23)', () => {
     const { clock, view } = setUp()
     view.onStatus('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
