@@ -9,7 +9,7 @@ import type { ClockOffsets } from '../node-api.ts'
  * limit for this machine's clock. `time` is the limit for the cluster time. It is higher, because the cluster
  * time follows a corrected clock only gradually.
  */
-const maxOffsetMs = { clock: 1_000, time: 60_000 } as const
+export const maxOffsetMs = { clock: 1_000, time: 60_000 } as const
 
 /**
  * A clock offset raises an alarm only after it has lasted this many milliseconds. A short offset may only

@@ -138,7 +138,8 @@ describe("a node's view of the other members", () => {
     ['no other count', undefined, 995_100],
     ['a higher count', 998_000, 998_100],
     ['a count between the clocks', 990_000, 990_100],
-    ['a count below both clocks', 300_000, 400_100],
+    ['a count just over a second above its clock', 401_001, 401_101],
+    ['a count that agrees with its clock', 401_000, 995_100],
   ])(
     "a new leader follows one clock that is behind only as far as a member's count does (rule 23): %s",
     (_, time, expected) => {
@@ -167,9 +168,16 @@ describe("a node's view of the other members", () => {
     expect(view.nextEntryTime(four, 0)).toBe(990_000)
   })
 
+  it('a count does not lower the start of a new leader below the median (rule 23)', () => {
+    const { view } = setUp()
+    view.onStatus('b', status({ time: 1_000_000 }), own(10))
+    view.onStatus('c', status({ clock: 400_000, time: 990_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(1_000_000)
+  })
+
   it('the count of a member that has gone silent does not back a clock that is behind (rule 23)', () => {
     const { clock, view } = setUp()
-    view.onStatus('c', status({ time: 990_000 }), own(10))
+    view.onStatus('c', status({ clock: 400_000, time: 990_000 }), own(10))
     clock.now += 4000
     clock.wall += 4000
     view.onStatus('b', status({ clock: 400_000, time: 1_004_000 }), own(10))

@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { makeLeader, readWithRetries, startNodes, startScheduleCluster } from './steps.ts'
+import { makeLeader, readWithRetries, soon, startNodes, startScheduleCluster } from './steps.ts'
 
 const ttl = 20_000
 
@@ -193,6 +193,30 @@ it(
       await makeLeader(cluster, 'n3')
     })
     expect(lifetime).toBeGreaterThanOrEqual(0.9 * ttl)
+  }),
+)
+
+it(
+  "a dead member's status that has waited does not back one clock that is behind (rule 23)",
+  inVirtualTime(async () => {
+    await using cluster = await startSettledCluster()
+    await cluster.build('n4')
+    await cluster.node('n1').addMember({ ...cluster.address('n4'), readOnly: true }, soon())
+    await cluster.start('n4')
+    cluster.machine('n3').clockOffsetMs = -600_000
+    await delay(5000)
+    const lifetime = await lifetimeOf(cluster, async () => {
+      await delay(500)
+      await cluster.crash('n1', 'n2')
+      await cluster.start('n1')
+      await delay(550)
+      cluster.machine('n1').process.freeze()
+      await delay(1100)
+      await cluster.crash('n4')
+      await delay(10_000)
+      cluster.machine('n1').process.thaw()
+    })
+    expect(lifetime).toBeLessThanOrEqual(1.1 * ttl)
   }),
 )
 
