@@ -184,6 +184,29 @@ describe("a node's view of the other members", () => {
     expect(view.nextEntryTime(members, 0)).toBe(1_004_000)
   })
 
+  it.each([
+    ['a learner', { voter: false }, { clock: 400_000 }, 990_000],
+    ['a member whose clock is ahead of it', { voter: false }, { clock: 9_000_000 }, 995_000],
+    ['a node that is not a member', { peer: 'd' }, { clock: 400_000 }, 995_000],
+  ] as const)(
+    'whether a count backs a clock that is behind depends on its sender (rule 23): %s',
+    (_, member, sent, expected) => {
+      const { view } = setUp()
+      const third = members.slice(2).map((one) => ({ ...one, ...member }))
+      view.onStatus('b', status({ clock: 400_000, time: 995_000 }), own(10))
+      view.onStatus('c', status({ ...sent, time: 990_000 }), own(10))
+      expect(view.nextEntryTime([...members.slice(0, 2), ...third], 0)).toBe(expected)
+    },
+  )
+
+  it('the count of a member that campaigns backs its clock too (rule 23)', () => {
+    const { view } = setUp()
+    view.onStatus('c', status({ time: 995_000 }), own(10))
+    view.forgetNonMembers(members.slice(0, 2))
+    view.onStatus('b', status({ role: 'candidate', clock: 400_000, time: 990_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(990_000)
+  })
+
   it('a new leader takes the lower of two middle clocks if no node has counted (rule 23)', () => {
     const { view } = setUp()
     view.onStatus('b', status({ clock: 9_000_000 }), own(10))
