@@ -20,13 +20,13 @@ const set = (values: Record<string, string>) =>
 
 /**
  * The arguments for a command that runs `script`, prints its variables, and waits. It sleeps in short steps,
- * because a shell runs its traps only between commands.
+ * because a shell runs its traps only between commands. It ends with its parent, which a finished test kills.
  */
 const service = (script = ':') => [
   '--',
   'sh',
   '-c',
-  `${script}; echo "start $A$B"; while :; do sleep 0.05; done`,
+  `${script}; echo "start $A$B"; while kill -0 $PPID 2> /dev/null; do sleep 0.05; done`,
 ]
 /** A trap that makes the command outlast SIGTERM until the test sends a line. */
 const slowStop = 'trap "echo stopping; read line; exit 3" TERM'
