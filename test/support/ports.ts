@@ -16,7 +16,10 @@ const blockedPort = 10_080
  */
 let next = randomInt(rangeSize)
 
-/** Finds `count` consecutive ports that are free now, and returns the first. */
+/**
+ * Finds `count` consecutive ports that are free now, and returns the first. A child process must get its
+ * ports from the test: it has the same range, and would find those free that the test has not bound yet.
+ */
 export function freePorts(count: number): Promise<number> {
   return findPorts(count, () => {
     for (;;) {

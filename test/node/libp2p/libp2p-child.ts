@@ -1,22 +1,21 @@
-// A peer in a separate process, for tests that kill or pause it. It prints its peer id and address as a line
-// of JSON, and acknowledges the messages that it receives.
+// A peer in a separate process, for tests that kill or pause it. It prints its peer id once it listens, and
+// acknowledges the messages that it receives.
 
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
-import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../cluster-ids.ts'
 
-const [, , other, otherAddress] = process.argv
-if (other === undefined || otherAddress === undefined) throw new Error('usage: libp2p-child PEER ADDRESS')
+const [, , listen, other, otherAddress] = process.argv
+if (listen === undefined || other === undefined || otherAddress === undefined) {
+  throw new Error('usage: libp2p-child LISTEN PEER ADDRESS')
+}
 const key = await generatePeerKey()
-const listen = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
 const transport = new Libp2pTransport({
   key,
   listen,
   hello: { clusterId: cluster, id: 'child', incarnation: 1 },
 })
 transport.setPeers([{ peer: other, id: 'parent', addresses: [otherAddress] }])
-const say = (what: unknown) => process.stdout.write(`${JSON.stringify(what)}\n`)
 let appends = 0
 await transport.start({
   message: (from, message) => {
@@ -42,4 +41,4 @@ await transport.start({
   refusedByPeer: () => undefined,
   claimedByOtherCluster: () => undefined,
 })
-say({ peer: key.peer, address: listen })
+process.stdout.write(`${key.peer}\n`)

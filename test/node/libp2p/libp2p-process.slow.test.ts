@@ -78,11 +78,14 @@ function lastAppended(parent: RecordingNode): number {
 async function withChild() {
   const key = await generatePeerKey()
   const listen = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
+  const address = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
   const script = fileURLToPath(new URL('libp2p-child.ts', import.meta.url))
-  const victim = spawn(process.execPath, [script, key.peer, listen], { stdio: ['ignore', 'pipe', 'inherit'] })
+  const victim = spawn(process.execPath, [script, address, key.peer, listen], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   ends.push(() => endProcess(victim))
   const [line]: unknown[] = await once(createInterface({ input: victim.stdout }), 'line')
-  const { peer, address } = JSON.parse(String(line)) as { peer: string; address: string }
+  const peer = String(line)
   const transport = new Libp2pTransport({
     key,
     listen,
