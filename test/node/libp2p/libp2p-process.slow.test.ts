@@ -77,10 +77,10 @@ function lastAppended(parent: RecordingNode): number {
 
 async function withChild() {
   const key = await generatePeerKey()
-  const listen = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
-  const address = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
+  const parentAddress = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
+  const childAddress = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
   const script = fileURLToPath(new URL('libp2p-child.ts', import.meta.url))
-  const victim = spawn(process.execPath, [script, address, key.peer, listen], {
+  const victim = spawn(process.execPath, [script, childAddress, key.peer, parentAddress], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   ends.push(() => endProcess(victim))
@@ -88,12 +88,15 @@ async function withChild() {
   const peer = String(line)
   const transport = new Libp2pTransport({
     key,
-    listen,
+    listen: parentAddress,
     hello: { clusterId: cluster, id: 'parent', incarnation: 1 },
   })
   ends.push(() => transport.close())
-  const parent = new RecordingNode({ transport, peer: { peer: key.peer, id: 'parent', addresses: [listen] } })
-  const child = new RecordingNode({ transport, peer: { peer, id: 'child', addresses: [address] } })
+  const parent = new RecordingNode({
+    transport,
+    peer: { peer: key.peer, id: 'parent', addresses: [parentAddress] },
+  })
+  const child = new RecordingNode({ transport, peer: { peer, id: 'child', addresses: [childAddress] } })
   await parent.start([child])
   await untilAnswered(parent, child)
   return { parent, child, process: victim }
