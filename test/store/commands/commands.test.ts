@@ -248,6 +248,11 @@ describe('the payload of a Raft log entry', () => {
       fc.property(revision, batches, (time, before) => {
         const data = encodeEntryData({ time, batches: before })
         expect(decodeEntryData(data)).toEqual({ time, batches: before })
+        const checked = encodeEntryData(
+          { time, batches: before },
+          { format: 2, position: { index: 7, term: 3 } },
+        )
+        expect(decodeEntryData(checked)).toEqual({ time, batches: before })
       }),
     )
   })
@@ -298,6 +303,6 @@ describe('the payload of a Raft log entry', () => {
       expect(() => decodeEntryData(data.subarray(0, length))).toThrow(AssertionError)
     }
     expect(() => decodeEntryData(Buffer.concat([data, Buffer.from([0])]))).toThrow(AssertionError)
-    expect(() => decodeEntryData(Buffer.concat([Buffer.from([2]), data.subarray(1)]))).toThrow(AssertionError)
+    expect(() => decodeEntryData(Buffer.concat([Buffer.from([3]), data.subarray(1)]))).toThrow(AssertionError)
   })
 })
