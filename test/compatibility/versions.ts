@@ -17,10 +17,11 @@ const commits: Readonly<Record<string, string>> = {
   '0.7.5': '9ade8a8dba2a1f43724d5ad9ceda3a821cd7d12e',
   '0.7.6': '9d7c447f803c9d86d128dcbe2c5851a23f109d26',
   '0.7.7': '22332afdecdfca467c005f295afedf0b0d50dacb',
+  '0.8.0': 'b307c29a38eb0597d110bfee4971b14bb95062c6',
 }
 
 /** The release whose surface and formats the tests pin. */
-export const lastRelease = '0.7.7'
+export const lastRelease = '0.8.0'
 
 /** Throws if the version was not released. */
 export function commitOf(version: string): string {

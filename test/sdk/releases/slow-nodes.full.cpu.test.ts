@@ -16,6 +16,7 @@ const releases = {
   '0.7.5': await importReleasedSdk('0.7.5'),
   '0.7.6': await importReleasedSdk('0.7.6'),
   '0.7.7': await importReleasedSdk('0.7.7'),
+  '0.8.0': await importReleasedSdk('0.8.0'),
 }
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
 const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 5)
