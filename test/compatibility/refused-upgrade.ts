@@ -16,11 +16,9 @@ type Refusal = {
   readonly held?: Executable | undefined
   /** The release to go through, node by node. Without it, all nodes are stopped. */
   readonly through?: Executable | undefined
-  /** Whether the formats are too old for `--hold-upgrade`. */
-  readonly refusesHold: boolean
 }
 
-export async function expectRefusedUpgrade({ first, held, through, refusesHold }: Refusal): Promise<void> {
+export async function expectRefusedUpgrade({ first, held, through }: Refusal): Promise<void> {
   await using cluster = await createProcessCluster({ settings })
   const old = held ?? first
   const oldFlags = held ? ['--hold-upgrade'] : []
@@ -32,7 +30,7 @@ export async function expectRefusedUpgrade({ first, held, through, refusesHold }
 
   await cluster.stop('n1')
   cluster.useExecutable('n1')
-  if (refusesHold) await expectRefusedHold(cluster)
+  await expectRefusedHold(cluster)
   cluster.start('n1')
   const steps = /stop all nodes.*0\.7\.7/
   const refusal = async () => {

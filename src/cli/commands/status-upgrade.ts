@@ -3,15 +3,17 @@
 
 import type { ClusterDescription } from '../../protocol/cluster.ts'
 import { describeHolders, type UpgradeDescription } from '../../protocol/upgrade.ts'
+import { isOlderRelease } from '../../runtime/version.ts'
 import { commandVersion as latestCommandVersion, previousCommandVersion } from '../../store/model/features.ts'
 
-/** The release that introduced each command version. */
+/** The latest release with each command version, because an operator most likely comes from that one. */
 const releaseByCommandVersion: Readonly<Record<number, string>> = {
   7: '0.2.0',
   8: '0.3.0',
   9: '0.4.0',
   10: '0.5.0',
-  11: '0.6.0',
+  11: '0.8.0',
+  12: '0.9.0',
 }
 
 /**
@@ -39,8 +41,11 @@ export function upgradeNotes(
   views: readonly ClusterDescription[],
   { hasFindings = false } = {},
 ): string[] {
-  const [upgrade] = [bestView, ...views]
-    .flatMap((view) => (view.id === bestView.id && view.upgrade !== undefined ? [view.upgrade] : []))
+  const reports = [bestView, ...views].flatMap((view) =>
+    view.id === bestView.id && view.upgrade !== undefined ? [view.upgrade] : [],
+  )
+  const [upgrade] = reports
+    .filter((report) => !isAboutEarlierUpgrade(report, reports))
     .sort(
       (one, other) =>
         downgradeStatePrecedence.indexOf(one.wayBack) - downgradeStatePrecedence.indexOf(other.wayBack),
@@ -52,11 +57,25 @@ export function upgradeNotes(
   return [...finishedUpgradeNotes(upgrade), ...sameFormatsNotes(upgrade, bestView)]
 }
 
+/**
+ * A node that is not upgraded yet has the cluster's command version as its highest. It reports `closed`, and
+ * means the way back from that version, while the upgraded nodes report the way back to it.
+ */
+function isAboutEarlierUpgrade(report: UpgradeDescription, reports: readonly UpgradeDescription[]): boolean {
+  return (
+    report.wayBack === 'closed' &&
+    reports.some(
+      ({ wayBack, commandVersion }) => wayBack !== 'closed' && commandVersion === report.commandVersion,
+    )
+  )
+}
+
 /** Avoids the words "is open", which scripts take as the permission to go back to older formats. */
 function sameFormatsNotes({ commandVersion }: UpgradeDescription, { members }: ClusterDescription): string[] {
   const release =
     commandVersion === latestCommandVersion ? releaseByCommandVersion[commandVersion] : undefined
-  if (release === undefined || members.every(({ version = release }) => version === release)) return []
+  if (release === undefined || !members.some(({ version = release }) => isOlderRelease(release, version)))
+    return []
   return [`You can still go back to ${release}, which has the same command version.`]
 }
 
@@ -75,7 +94,7 @@ function unfinishedUpgradeNotes({ commandVersion, wayBack, holders, newKeys }: U
     return [`The way back to ${release} is closing, because no member holds the upgrade: do not go back.`]
   const doubt =
     commandVersion < previousCommandVersion
-      ? 'this version closes it as soon as one of its nodes leads'
+      ? 'this version does not keep it open'
       : 'ask again when the nodes follow a leader and have caught up'
   return [
     wayBack === 'open'

@@ -1,7 +1,7 @@
 // Keeps a rolling restart from mixing versions that cannot share a cluster (`node/members/old-members.ts`).
 //
-// Nodes after 0.7.7 ignore nodes before 0.6.0, and cannot hold the formats from before 0.5.0. The releases in
-// between run beside both. A cluster that does not serve is started all together, so it may skip them.
+// Nodes after 0.7.7 ignore nodes before 0.6.0, and hold only the command version before their own. The releases
+// in between run beside both. A cluster that does not serve is started all together, so it may skip them.
 
 import { isOlderRelease } from '../../runtime/version.ts'
 import { previousCommandVersion } from '../../store/model/features.ts'
@@ -21,10 +21,14 @@ export function skippedRelease(situation: Situation): string | undefined {
   if (cluster === undefined || era === 'between') return undefined
   const hasOldFormats = era === 'new' && usesOldFormats(situation)
   // Once the leader has such a release, the other members can only follow.
-  if (eraOf(cluster.members.find(({ id }) => id === cluster.leader)?.version) === era) {
-    return hasOldFormats && shouldHold(situation)
-      ? `Trivet ${version} cannot hold the cluster's old formats: run trivet deploy --finish.`
-      : undefined
+  const running = cluster.members.find(({ id }) => id === cluster.leader)?.version
+  if (eraOf(running) === era) {
+    if (!hasOldFormats || !shouldHold(situation)) return undefined
+    const finishFirst =
+      running === version
+        ? ''
+        : `first run trivet deploy --finish --package with ${running}'s file; or, with no way back, `
+    return `Trivet ${version} cannot hold the cluster's old formats: ${finishFirst}run trivet deploy --finish.`
   }
   const other = cluster.members.find((member) => ![era, 'between'].includes(eraOf(member.version)))
   if (other !== undefined)
@@ -54,6 +58,8 @@ function eraOf(version: string | undefined): 'old' | 'between' | 'new' {
   return isOlderRelease(version, '0.6.0') ? 'old' : isOlderRelease('0.7.7', version) ? 'new' : 'between'
 }
 
-function usesOldFormats({ survey }: Situation): boolean {
-  return (servingCluster(survey)?.upgrade?.commandVersion ?? previousCommandVersion) < previousCommandVersion
+/** The release may be an earlier one than this command, and then holds an earlier command version. */
+function usesOldFormats({ survey, release }: Situation): boolean {
+  const oldestHeld = Math.min(previousCommandVersion, release.commandVersion - 1)
+  return (servingCluster(survey)?.upgrade?.commandVersion ?? oldestHeld) < oldestHeld
 }

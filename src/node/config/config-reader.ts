@@ -290,11 +290,7 @@ export class ConfigReader {
   /** Reads an optional duration, and returns it in milliseconds. */
   duration(field: ConfigValue, bounds: Bounds): number | undefined {
     const expected = `a duration from ${formatDuration(bounds.min)} to ${formatDuration(bounds.max)}, written like 100ms, 1s or 5m`
-    return this.optional(field, expected, (text) => {
-      // Nodes up to 0.5.0 refuse a fraction.
-      if (text.includes('.')) this.recordKeyUnknownToPreviousRelease(field)
-      return valueIfWithinBounds(parseDuration(text), bounds)
-    })
+    return this.optional(field, expected, (text) => valueIfWithinBounds(parseDuration(text), bounds))
   }
 
   /** Records an error of the form "expected ..., found ...". */

@@ -44,16 +44,24 @@ it('trivet status prints no "no downgrade possible" note for a cluster that was 
 it.each(['closing', 'closed'] as const)(
   'trivet status does not say that a downgrade is possible if any node reports the upgrade as final or being finalized: %s',
   (wayBack) => {
-    const later = view({ wayBack })
+    const later = view({ wayBack, commandVersion: wayBack === 'closed' ? 10 : 9 })
     expect(upgradeNotes(view({}), [later]).join('\n')).not.toContain('is open')
     expect(upgradeNotes(view({}), [{ ...later, id: 'another' }]).join('\n')).toContain('is open')
   },
 )
 
+it('trivet status reports the present upgrade, although a node that is not upgraded yet reports the last one', () => {
+  const ofRelease = view({ commandVersion: 11, wayBack: 'closed', withSetting: ['n1'] })
+  const held = view({ commandVersion: 11, holders: [{ id: 'n1', reason: 'setting' }] })
+  expect(upgradeNotes(ofRelease, [ofRelease, held])[0]).toMatch(/^The way back to 0\.8\.0 is open/)
+  const finished = view({ commandVersion: 12, wayBack: 'closed' })
+  expect(upgradeNotes(held, [held, finished])[0]).toMatch(/^The way back to 0\.8\.0 is closed/)
+})
+
 it.each([
-  { commandVersion: 11, versions: ['0.6.0', '0.7.0'], isNamed: true },
-  { commandVersion: 11, versions: ['0.6.0', undefined], isNamed: false },
-  { commandVersion: 10, versions: ['0.5.0', '0.7.0'], isNamed: false },
+  { commandVersion: 12, versions: ['0.9.0', '0.9.1'], isNamed: true },
+  { commandVersion: 12, versions: ['0.9.0', undefined], isNamed: false },
+  { commandVersion: 11, versions: ['0.8.0', '0.9.0'], isNamed: false },
 ])(
   'trivet status names an earlier release with the same formats: %j',
   ({ commandVersion, versions, isNamed }) => {

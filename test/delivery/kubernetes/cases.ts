@@ -47,9 +47,9 @@ export type CaseName = keyof typeof cases
 
 /** For each case, the earlier releases whose images it needs in addition to the current image. */
 export const releasesOfCase: Partial<Record<CaseName, readonly Release[]>> = {
-  upgrade: [releases['0.7.7']],
-  rollback: [releases['0.7.7']],
-  failure: [releases['0.7.7']],
+  upgrade: [releases['0.8.0']],
+  rollback: [releases['0.8.0']],
+  failure: [releases['0.8.0']],
   'too-old': [releases['0.5.0'], releases['0.7.7']],
   'too-old-kustomize': [releases['0.5.0']],
   rotation: [releases['0.7.7']],

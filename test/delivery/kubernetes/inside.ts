@@ -15,7 +15,7 @@ import { root } from './places.ts'
 const { keep, build, ipv6, names } = readOptions()
 const checkouts = new Map<string, string>([[version, root]])
 for (const release of names.flatMap((name) => releasesOfCase[name] ?? []))
-  checkouts.set(release.version, release.checkout)
+  checkouts.set(release.tag, release.checkout)
 
 // Overrides two defaults of buildah. A container's default limits may exceed those of this machine, and the
 // default directory for networks is on the host, where buildah would leave a lock file.

@@ -41,7 +41,8 @@ export class Installation {
 
   async installRelease(release: Release, ...values: readonly string[]): Promise<void> {
     say(`helm install of ${release.version} ${values.join(' ')}`)
-    await this.helm`install trivet ${release.chart} --wait --timeout 10m ${firstFlags(values)}`
+    const image = release.tag === release.version ? [] : [`image.tag=${release.tag}`]
+    await this.helm`install trivet ${release.chart} --wait --timeout 10m ${firstFlags([...image, ...values])}`
   }
 
   render(...values: readonly string[]): Promise<string> {

@@ -1,6 +1,7 @@
 // The directories and releases that the Kubernetes test uses.
 
 import { join, resolve } from 'node:path'
+import { version as currentVersion } from '../../../src/runtime/version.ts'
 import { commitOf } from '../../compatibility/versions.ts'
 
 export const root = resolve(import.meta.dirname, '../../..')
@@ -22,9 +23,11 @@ export const downloads = {
 
 export const libatomic = '/usr/lib/x86_64-linux-gnu/libatomic.so.1'
 
-/** An earlier release. Its image is tagged with its version, as its chart expects. */
+/** An earlier release. */
 export type Release = {
   readonly version: string
+  /** The tag of its image: the version, as its chart expects, or the commit while the checkout has that version too. */
+  readonly tag: string
   readonly commit: string
   readonly checkout: string
   readonly chart: string
@@ -35,10 +38,12 @@ export const releases = {
   '0.3.0': release('0.3.0'),
   '0.5.0': release('0.5.0'),
   '0.7.7': release('0.7.7'),
+  '0.8.0': release('0.8.0'),
 } as const
 
 function release(version: string): Release {
   const commit = commitOf(version).slice(0, 8)
   const checkout = join(work, commit)
-  return { version, commit, checkout, chart: join(checkout, 'deploy/helm/trivet') }
+  const tag = version === currentVersion ? commit : version
+  return { version, tag, commit, checkout, chart: join(checkout, 'deploy/helm/trivet') }
 }

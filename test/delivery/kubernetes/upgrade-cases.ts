@@ -12,26 +12,29 @@ import { $, say, until } from './commands.ts'
 import type { Installation } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
-const previous = releases['0.7.7']
+const previous = releases['0.8.0']
+const throughRelease = releases['0.7.7']
 const tooOldRelease = releases['0.5.0']
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 
+/** What the nodes of a release with the previous command version report. */
+const original = { wayBack: 'closed', commandVersion: previousCommandVersion, holders: [] }
 const finished = { wayBack: 'closed', commandVersion, holders: [] }
 
 /** The edit of kustomization.yaml that sets the hold. */
 const withHold = 's/^# patches:/patches:/'
 
 /**
- * Upgrades in place from the image and the Kustomize files of 0.7.7 to the current ones, first as a held
- * upgrade and then without the hold. The cluster is bootstrapped under the hold, so that its version can rise.
+ * Upgrades in place from the image and the Kustomize files of 0.8.0 to the current ones, first as a held
+ * upgrade and then without the hold.
  */
 export async function upgrade(trivet: Installation): Promise<void> {
   await createSecret(trivet)
-  await applyKustomization(trivet, previous.checkout, withHold)
+  await applyKustomization(trivet, previous.checkout, `s/newTag: "[^"]*"/newTag: "${previous.tag}"/`)
   await trivet.rollout()
   const load = await trivet.startLoad()
-  await expectImage(trivet, previous.version)
+  await expectImage(trivet, previous.tag)
 
   await applyKustomization(trivet, root, withHold)
   await trivet.rollout()
@@ -45,8 +48,8 @@ export async function upgrade(trivet: Installation): Promise<void> {
 }
 
 /**
- * Rolls back a held upgrade, repeats it, and finishes it. A later rollback to the first Helm revision must do
- * no harm, because 0.7.7 has the same formats.
+ * Rolls back a held upgrade, repeats it, and finishes it. A later rollback to the held Helm revision must do
+ * no harm.
  */
 export async function rollback(trivet: Installation): Promise<void> {
   const held = {
@@ -54,7 +57,7 @@ export async function rollback(trivet: Installation): Promise<void> {
     commandVersion: previousCommandVersion,
     holders: [...voters, 'trivet-read-0'],
   }
-  await trivet.installRelease(previous, 'readReplicas=1', 'config.threads=2', 'holdUpgrade=true')
+  await trivet.installRelease(previous, 'readReplicas=1', 'config.threads=2')
   const load = await trivet.startLoad()
   const expectStage = async (tag: string, status: Status): Promise<void> => {
     await trivet.expectMembers(3, 1)
@@ -62,23 +65,25 @@ export async function rollback(trivet: Installation): Promise<void> {
     await expectStatus(trivet, status)
     await load.progress(50)
   }
-  await expectStage(previous.version, held)
+  await expectStage(previous.tag, original)
 
-  await trivet.upgrade('holdUpgrade=true')
+  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
   await expectStage(version, held)
   say('helm rollback')
   await trivet.helm`rollback trivet --wait --timeout 10m`
-  await expectStage(previous.version, held)
+  await expectStage(previous.tag, original)
 
+  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
+  await expectStage(version, held)
   await trivet.upgrade('holdUpgrade=false')
   await expectStage(version, finished)
-  say('helm rollback, to the first revision')
-  await trivet.helm`rollback trivet 1 --wait --timeout 10m`
-  await expectStage(previous.version, finished)
+  say('helm rollback, to the held revision')
+  await trivet.helm`rollback trivet --wait --timeout 10m`
+  await expectStage(version, finished)
   await load.finish()
 }
 
-/** Lets Helm roll back an upgrade whose setup job fails after all pods have been upgraded. */
+/** Lets Helm roll back a held upgrade whose setup job fails after all pods have been upgraded. */
 export async function failure(trivet: Installation): Promise<void> {
   await trivet.installRelease(previous, 'backup.enabled=true')
   const load = await trivet.startLoad()
@@ -86,11 +91,11 @@ export async function failure(trivet: Installation): Promise<void> {
   // The setup job fails because the Secret keeps the old value.
   await admin.rotateToken('backup')
   await assert.rejects(
-    trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 5m`,
+    trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 5m --set image.tag=,holdUpgrade=true`,
     /has been rolled back.*trivet-setup/s,
   )
   await trivet.expectMembers(3)
-  await expectImage(trivet, previous.version)
+  await expectImage(trivet, previous.tag)
   await load.finish()
 }
 
@@ -104,8 +109,8 @@ export async function tooOld(trivet: Installation): Promise<void> {
   assert.match(String(refusal), /run trivet:0\.5\.0, .* first finish an upgrade to image\.tag=0\.7\.7/)
   assert.deepEqual(await trivet.restartedSince(before), [])
 
-  await trivet.upgrade(`image.tag=${previous.version}`)
-  await expectStatus(trivet, finished)
+  await trivet.upgrade(`image.tag=${throughRelease.tag}`)
+  await expectStatus(trivet, original)
   await trivet.upgrade('image.tag=')
   await trivet.expectMembers(3)
   await expectImage(trivet, version)

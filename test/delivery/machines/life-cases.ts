@@ -1,6 +1,7 @@
 // The life of a cluster: its first day, changes, upgrades and its end.
 
 import assert from 'node:assert/strict'
+import { isOlderRelease } from '../../../src/runtime/version.ts'
 import {
   besideWriter,
   deploy,
@@ -93,13 +94,13 @@ async function takeOver(): Promise<void> {
   const back = 'trivet deploy --package /srv/0.6.0.tgz'
   await besideWriter(async () => {
     await run(`${deploy} n1=root@10.0.0.1 n2=root@10.0.0.2 n3=root@10.0.0.3`, healthy)
-    await run('trivet status', /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s)
+    await run('trivet status', /way back to 0.8.0 is open/)
     await run(back, /restart n\d.*Upgrades are held/s)
     await fails('machine on 1 trivet deploy', /unknown command/)
     await run(deploy, /restart n\d.*Upgrades are held/s)
     await follow('upgrading', 'Finish an upgrade')
     assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
-    await run(back, /restart n\d.*Trivet 0\.6\.0.*Healthy members: 3 of 3/s)
+    await fails(back, /way back to 0.6.0 is closed/)
   })
 }
 
@@ -142,14 +143,15 @@ async function upgradeDeployed(version: string): Promise<void> {
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  await fails(compareUnit, /differ/)
+  const hasOlderUnit = isOlderRelease(version, '0.8.0')
+  await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
   await besideWriter(async () => {
     const output = await follow(
       'upgrading',
       'Upgrade with systemd',
-      /Trivet 0\.7\.\d-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
+      /Trivet [\d.]+-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
-    assert.match(output, /update the daily backup on n1/)
+    if (hasOlderUnit) assert.match(output, /update the daily backup on n1/)
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
@@ -208,6 +210,7 @@ export const lifeCases = {
   'from-0.7.5': () => upgradeDeployed('0.7.5'),
   'from-0.7.6': () => upgradeDeployed('0.7.6'),
   'from-0.7.7': () => upgradeDeployed('0.7.7'),
+  'from-0.8.0': () => upgradeDeployed('0.8.0'),
   'by-hand': byHand,
   arm64,
 }

@@ -176,7 +176,7 @@ async function interruptedUpgrade(): Promise<void> {
   await installRelease('0.6.0')
   await besideWriter(() => interruptEachStep(deploy))
   await run(deploy, /nothing to do.*3 of 3/s)
-  await run('trivet status', /--hold-upgrade on n1, n2, n3.*go back to 0.6.0/s)
+  await run('trivet status', /way back to 0.8.0 is open/)
 }
 
 /** Stands in for gigabytes of data: for three minutes, each read of a node's state or log takes 15 s. */

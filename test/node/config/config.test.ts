@@ -4,9 +4,9 @@ import { createHash } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-
+import { afterEach, assert, beforeEach, describe, expect, test } from 'vitest'
 import { type ClusterConfig, ConfigError, loadConfig } from '../../../src/node/config/config.ts'
+import { ConfigReader } from '../../../src/node/config/config-reader.ts'
 import { generatePeerKey } from '../../support/peer-keys.ts'
 
 const peers = await Promise.all(Array.from({ length: 3 }, async () => (await generatePeerKey()).peer))
@@ -50,13 +50,15 @@ function minimalConfig(more = ''): string {
 
 describe('a valid configuration', () => {
   test('does not list settings that the previous release understands as new', () => {
-    const more =
-      'limits: { keyBytes: 100, atomicKeys: 5000 }\nraft: { election: 1s500ms, heartbeat: 100ms }\n'
+    const more = 'limits: { keyBytes: 100, atomicKeys: 5000 }\nraft: { election: 1.5s, heartbeat: 100ms }\n'
     expect(load(minimalConfig(more)).newKeys).toEqual([])
   })
 
-  test('lists a duration with a fraction as new, because the previous release refuses it', () => {
-    expect(load(minimalConfig('raft: { election: 1.5s }\n')).newKeys).toEqual(['raft.election'])
+  test('lists a key that the previous release refuses once, and only if the file has it', () => {
+    const reader = new ConfigReader('cluster.yml', 'given: 1\n', {})
+    const { given, missing } = reader.fields(reader.root, ['given', 'missing']) ?? assert.fail('no map')
+    for (const field of [given, missing, given]) reader.recordKeyUnknownToPreviousRelease(field)
+    expect(reader.keysUnknownToPreviousRelease).toEqual(['given'])
   })
 
   test('fills in all defaults for a minimal configuration file', () => {

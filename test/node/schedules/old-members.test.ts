@@ -199,7 +199,7 @@ it(
     cluster.network.change({ commandVersion: undefined })
     cluster.holdUpgrade('n1')
     await expect(cluster.start('n1')).rejects.toThrow(
-      /^--hold-upgrade cannot keep command version 9: .*0\.7\.7/,
+      /^--hold-upgrade cannot keep command version 10: .*0\.7\.7.*0\.8\.0/,
     )
     cluster.holdUpgrade('n1', false)
     await startNodes(cluster, ...cluster.ids)
