@@ -1,5 +1,6 @@
 // The responses about the cluster, its members and their health.
 
+import { Alarm } from './alarms.ts'
 import { Finding } from './diagnosis.ts'
 import * as Type from './json-schema.ts'
 import { UpgradeDescription } from './upgrade.ts'
@@ -62,7 +63,10 @@ const Member = Type.Object(
      */
     admitted: Type.Optional(Type.Boolean()),
     healthy: Type.Boolean(),
+    /** The texts of the member's alarms, for people. */
     alarms: Type.Array(Type.String()),
+    /** The same alarms, for programs. Absent if there is none, or if the responding node runs 0.8.0 or earlier. */
+    alarmDetails: Type.Optional(Type.Array(Alarm)),
     /** True for the responding node. */
     self: Type.Boolean(),
   },

@@ -3,7 +3,7 @@
 
 import { describe, expect, it, test } from 'vitest'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
-import { disputeAlarm } from '../../src/protocol/dispute.ts'
+import { alarmFields, disputeAlarm } from '../../src/protocol/alarms.ts'
 import { type ErrorCode, errorCodes, TrivetError } from '../../src/protocol/errors.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { secrets } from '../support/bootstrap.ts'
@@ -194,28 +194,35 @@ describe('a membership change', () => {
     expect(await as('DELETE', '/v1/cluster/members/n2?force=true')).toMatchObject({ status: 200 })
   })
 
-  it('removes or replaces a member in a dispute only with settleDispute, and a backup names the dispute', async () => {
-    const { as, node } = await startApiFixture()
-    expect((await as('GET', '/v1/backup')).headers['trivet-dispute']).toBeUndefined()
-    const status = node.cluster()
-    const members = status.members.map((member) => ({
-      ...member,
-      alarms: member.self ? [disputeAlarm(7, ['n2'])] : [],
-    }))
-    node.cluster = () => ({ ...status, members })
-    const refusal = { status: 409, headers: { 'trivet-error': 'states-differ' } }
-    const { peer } = await loadPeerKey(await temporaryDirectory())
-    const member = { id: 'n2', http: 'http://n9:1', p2p: '/dns4/n9/tcp/1', peer, replaces: 'n2' }
-    const request = { body: JSON.stringify(member), headers: { 'content-type': 'application/json' } }
-    expect(await as('POST', '/v1/cluster/members?force=true', request)).toMatchObject(refusal)
-    for (const id of ['n1', 'n2'])
-      expect(await as('DELETE', `/v1/cluster/members/${id}?force=true`)).toMatchObject(refusal)
-    expect(await as('GET', '/v1/backup')).toMatchObject({
-      status: 200,
-      headers: { 'trivet-dispute': 'n1, n2' },
-    })
-    expect(await as('DELETE', '/v1/cluster/members/n2?settleDispute=true')).toMatchObject({ status: 200 })
-  })
+  const dispute = disputeAlarm({ index: 7, members: ['n2'] })
+  it.each([
+    ['fields, whatever their text', alarmFields([{ ...dispute, text: 'other words' }])],
+    ['the text of 0.8.0', { alarms: [dispute.text] }],
+  ])(
+    'removes or replaces a member in a dispute only with settleDispute, and a backup names the dispute: by %s',
+    async (_, fields) => {
+      const { as, node } = await startApiFixture()
+      expect((await as('GET', '/v1/backup')).headers['trivet-dispute']).toBeUndefined()
+      const status = node.cluster()
+      const members = status.members.map((member) => ({
+        ...member,
+        ...(member.self ? fields : alarmFields([])),
+      }))
+      node.cluster = () => ({ ...status, members })
+      const refusal = { status: 409, headers: { 'trivet-error': 'states-differ' } }
+      const { peer } = await loadPeerKey(await temporaryDirectory())
+      const member = { id: 'n2', http: 'http://n9:1', p2p: '/dns4/n9/tcp/1', peer, replaces: 'n2' }
+      const request = { body: JSON.stringify(member), headers: { 'content-type': 'application/json' } }
+      expect(await as('POST', '/v1/cluster/members?force=true', request)).toMatchObject(refusal)
+      for (const id of ['n1', 'n2'])
+        expect(await as('DELETE', `/v1/cluster/members/${id}?force=true`)).toMatchObject(refusal)
+      expect(await as('GET', '/v1/backup')).toMatchObject({
+        status: 200,
+        headers: { 'trivet-dispute': 'n1, n2' },
+      })
+      expect(await as('DELETE', '/v1/cluster/members/n2?settleDispute=true')).toMatchObject({ status: 200 })
+    },
+  )
 
   it('refuses to remove the last voter, even with force', async () => {
     const { as } = await startApiFixture()

@@ -184,6 +184,11 @@ const messages: Readonly<Record<string, PeerMessage>> = {
     stateless: true,
     data: '/var/lib/trivet',
   },
+  'status with the details of an alarm': {
+    ...shortStatus,
+    alarms: ['an alarm'],
+    alarmDetails: [{ problem: 'disputed', members: ['n2'], text: 'an alarm' }],
+  },
   'status with a report on links': {
     ...shortStatus,
     links: {

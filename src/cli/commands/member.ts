@@ -2,6 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
+import { alarmIdentity, alarmsOf } from '../../protocol/alarms.ts'
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
@@ -169,11 +170,9 @@ async function waitUntilCaughtUp(
       progress.end()
       return print(options, newMember, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
     }
-    for (const alarm of member.alarms) {
-      // An alarm is shown once, although its numbers change.
-      const kind = alarm.replaceAll(/\d+/g, '')
-      if (!shownAlarms.has(kind)) progress.note(`${id}: ${alarm}`)
-      shownAlarms.add(kind)
+    for (const alarm of alarmsOf(member)) {
+      if (!shownAlarms.has(alarmIdentity(alarm))) progress.note(`${id}: ${alarm.text}`)
+      shownAlarms.add(alarmIdentity(alarm))
     }
     const { message, completedFraction } = learnerProgress(cluster, member)
     progress.show(message, completedFraction)

@@ -1,6 +1,7 @@
 // Tells an isolated node from a lost quorum for `trivet status`. The node itself cannot know the difference, and
 // its finding offers a recovery in both cases.
 
+import { alarmFields } from '../../protocol/alarms.ts'
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import { joinNames, type ProblemCode, type ReceivedFinding } from '../../protocol/diagnosis.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
@@ -30,7 +31,9 @@ export async function detectIsolation(view: ClusterDescription): Promise<Isolati
     view: {
       ...view,
       members: members.map((member) =>
-        readyMembers.includes(member) ? { ...member, alarms: [`ready, not reached by ${ownId}`] } : member,
+        readyMembers.includes(member)
+          ? { ...member, ...alarmFields([{ problem: 'other', text: `ready, not reached by ${ownId}` }]) }
+          : member,
       ),
       findings: findings.map((finding) => (quorumProblems.has(finding.problem) ? isolation : finding)),
     },

@@ -1,5 +1,6 @@
 // Compares two samples of the cluster status, and describes each change as an event.
 
+import { alarmIdentity, alarmsOf } from '../../protocol/alarms.ts'
 import type { ClusterDescription, MemberDescription } from '../../sdk/index.ts'
 
 export type ClusterEvent = {
@@ -56,14 +57,10 @@ function memberEventsBetween(
         : { kind: 'recovery', member: id, text: `${id} is up` },
     )
   }
-  for (const alarm of member.alarms) {
-    if (
-      !previousMember.alarms.some(
-        (previousAlarm) => alarmWithoutNumbers(previousAlarm) === alarmWithoutNumbers(alarm),
-      )
-    ) {
-      newEvents.push({ kind: 'fault', member: id, text: `${id}: ${alarm}` })
-    }
+  const previousAlarms = new Set(alarmsOf(previousMember).map(alarmIdentity))
+  for (const alarm of alarmsOf(member)) {
+    if (!previousAlarms.has(alarmIdentity(alarm)))
+      newEvents.push({ kind: 'fault', member: id, text: `${id}: ${alarm.text}` })
   }
   if (previousMember.alarms.length > 0 && member.alarms.length === 0 && !isUnreachable(member)) {
     newEvents.push({ kind: 'recovery', member: id, text: `${id} has no more alarms` })
@@ -72,14 +69,6 @@ function memberEventsBetween(
     newEvents.push({ kind: 'change', member: id, text: `${id} is a ${member.voter ? 'voter' : 'learner'}` })
   }
   return newEvents
-}
-
-/**
- * The text of an alarm without its numbers, so that an alarm whose numbers change does not count as a new
- * alarm.
- */
-function alarmWithoutNumbers(alarm: string): string {
-  return alarm.replace(/\d+/g, '#')
 }
 
 /**

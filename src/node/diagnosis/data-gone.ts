@@ -1,11 +1,15 @@
 // The finding for a member whose files were deleted, moved or replaced while it runs.
 
+import type { Alarm } from '../../protocol/alarms.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import type { NodeFacts } from './facts.ts'
 import type { SafeFinding } from './safe-finding.ts'
 import { checkStep } from './steps.ts'
 
-export const dataGoneAlarm = 'its files are gone: do not stop it before its data is saved'
+export const dataGoneAlarm: Alarm = {
+  problem: 'data-gone',
+  text: 'its files are gone: do not stop it before its data is saved',
+}
 
 export function dataGoneFinding({ id, http }: NodeFacts): SafeFinding {
   return {

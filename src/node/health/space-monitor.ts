@@ -1,6 +1,7 @@
 // Tracks the free space on this node's disk, and the free space that the other voters report. It allocates
 // the reserve file, raises alarms, and refuses writes when no quorum has space (rule 27).
 
+import type { Alarm } from '../../protocol/alarms.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
@@ -73,13 +74,12 @@ export class SpaceMonitor {
   }
 
   /** The alarms for an operator. */
-  get alarms(): readonly string[] {
+  get alarms(): readonly Alarm[] {
     if (!this.#ownLowSpaceDetector.isLow) return []
     const { low, clear } = spaceThresholds
     const comparison = this.#freeBytes < low ? `, less than ${formatMebibytes(low)}` : ''
-    return [
-      `its disk has ${formatMebibytes(this.#freeBytes)} free${comparison}; the alarm clears above ${formatMebibytes(clear)}`,
-    ]
+    const text = `its disk has ${formatMebibytes(this.#freeBytes)} free${comparison}; the alarm clears above ${formatMebibytes(clear)}`
+    return [{ problem: 'disk-low', text }]
   }
 
   /** Call this about every second. Pass the Raft replica once it exists. */

@@ -4,6 +4,7 @@
 // old member could then stop a whole new cluster. So the first new node among old ones does not become ready,
 // the others serve on, and that node can go back if it has kept its log.
 
+import type { Alarm } from '../../protocol/alarms.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
 import { isOlderRelease } from '../../runtime/version.ts'
@@ -35,7 +36,7 @@ export class OldMembers {
   }
 
   /** A removed member raises no alarm. It is never told of its removal, so it may stay connected. */
-  get alarms(): readonly string[] {
+  get alarms(): readonly Alarm[] {
     const { member, name } = this.#options
     return [...this.#verdicts].flatMap(([peer, why]) =>
       why === false || member(peer) === undefined ? [] : [ignoredMemberAlarm(name(peer), why)],

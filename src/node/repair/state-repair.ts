@@ -5,6 +5,7 @@
 // fetched from another member. While no member has a state to send, the node rechecks the quarantined state
 // from time to time.
 
+import type { Alarm } from '../../protocol/alarms.ts'
 import { assert } from '../../raft/assert.ts'
 import { Mutex } from '../../runtime/mutex.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -29,7 +30,7 @@ type StateRepairOptions = NodeContext & {
   /** Offers a state to the Raft core. Resolves when the core has installed or declined it. */
   readonly offerToRaft: (state: IntactState) => Promise<unknown>
   /** Called with the reason why the node does not serve. */
-  readonly onStateClosed: (why: string) => void
+  readonly onStateClosed: (why: Alarm) => void
   readonly onStateOpened: (machine: StateMachine) => void
 }
 
@@ -86,8 +87,8 @@ export class StateRepair {
     replica.loseState()
     onStateClosed(
       type === 'disk'
-        ? `its state could not be written to the disk: ${why}`
-        : `its state is being checked: ${why}`,
+        ? { problem: 'other', text: `its state could not be written to the disk: ${why}` }
+        : { problem: 'repairing', text: `its state is being checked: ${why}` },
     )
     this.#enqueueStep(async () => {
       // The state machine may be closed already, if a second fault was reported during the repair of the
@@ -201,7 +202,7 @@ export class StateRepair {
    */
   async #quarantine(why: string, evidence: CorruptionEvidence): Promise<void> {
     const { storage, offerToRaft, onStateClosed, logger } = this.#options
-    onStateClosed(`its state is being repaired: ${why}`)
+    onStateClosed({ problem: 'repairing', text: `its state is being repaired: ${why}` })
     await storage.quarantineState(why, evidence)
     logger.error({ event: logEvents.stateCorrupt, why }, 'the state is corrupt and being replaced')
     const logBase = storage.logOnly?.wal.base
@@ -226,9 +227,10 @@ export class StateRepair {
       logger.warn('no member has a state to send, and the quarantined state passes its check now')
       await offerToRaft(state)
     } else if (state?.type === 'corrupt') {
-      onStateClosed(
-        `its state is being repaired, and no member has one to send (see \`trivet recover --salvage\`): ${state.why}`,
-      )
+      onStateClosed({
+        problem: 'no-snapshot-source',
+        text: `its state is being repaired, and no member has one to send (see \`trivet recover --salvage\`): ${state.why}`,
+      })
     }
   }
 }

@@ -1,5 +1,6 @@
 // Decides whether a snapshot fits on this node's disk, and makes a node without room wait.
 
+import type { Alarm } from '../../protocol/alarms.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { isDiskFull } from '../../store/disk/disk.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
@@ -34,10 +35,11 @@ export class SnapshotSpace {
     this.#options = options
   }
 
-  /** Nodes of all releases diagnose an alarm that begins with "its disk has" as `disk-full`. */
-  get alarm(): string | undefined {
+  get alarm(): Alarm | undefined {
+    if (this.#shortage === undefined) return undefined
     const freeMiB = Math.floor(this.#freeBytes / MiB)
-    return this.#shortage && `its disk has ${freeMiB} MiB free, but a snapshot ${this.#shortage.reason}`
+    const text = `its disk has ${freeMiB} MiB free, but a snapshot ${this.#shortage.reason}`
+    return { problem: 'no-room-for-snapshot', text }
   }
 
   /** Returns the form in which a snapshot with files of this size may fit. Raises the alarm if there is none. */

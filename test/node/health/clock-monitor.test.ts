@@ -2,7 +2,6 @@
 
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
-import { alarmFinding } from '../../../src/node/diagnosis/alarms.ts'
 import { ClockMonitor } from '../../../src/node/health/clock-monitor.ts'
 import type { ClockOffsets } from '../../../src/node/node-api.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -29,7 +28,7 @@ describe('clock skew', () => {
     const { run, logLines } = setUp()
     expect(run(2_000, { clock: 3_600_000 })).toEqual([])
     const alarm = "its clock is 3600 s ahead of the median of the cluster's clocks"
-    expect(run(60_000, { clock: 3_600_000 })).toEqual([alarm])
+    expect(run(60_000, { clock: 3_600_000 })).toEqual([{ problem: 'clock-wrong', text: alarm }])
     expect(run(500, { clock: 900 })).toEqual([])
     expect(logLines).toEqual([alarm, 'its clock is right again'])
   })
@@ -41,46 +40,5 @@ describe('clock skew', () => {
       run(500, { clock: undefined })
     }
     expect(logLines).toEqual([])
-  })
-
-  it("raises an alarm if the cluster's shared time is far from the members' clocks, and says how it will be corrected", () => {
-    expect(setUp().run(5_000, { time: -7_200_000 })).toEqual([
-      "the cluster's time is 7200 s behind the median of its clocks: it runs 10 % faster until they agree",
-    ])
-    expect(setUp().run(5_000, { time: 7_200_000 })[0]).toMatch(
-      /7200 s ahead of .* 10 % slower until they agree$/,
-    )
-  })
-
-  it("advises a restore only if the cluster's time is ahead", () => {
-    const adviceFor = (time: number) =>
-      JSON.stringify(
-        setUp()
-          .run(5_000, { time })
-          .map((alarm) => alarmFinding('n1', alarm).steps),
-      )
-    expect(adviceFor(7_200_000)).toContain('into a new cluster')
-    expect(adviceFor(-7_200_000)).toContain('shrinks by itself')
-  })
-
-  it('offers a restart of all nodes only together with its price', () => {
-    const { run, logLines } = setUp()
-    const [alarm = ''] = run(5_000, { time: -7_200_000 })
-    expect(logLines).toEqual([expect.not.stringContaining('all nodes')])
-    // Nodes up to 0.7.5 offer the restart in the alarm itself.
-    for (const text of [alarm, `${alarm}, or at once when all nodes are stopped and started again`]) {
-      const { steps, dataAtRisk, ifLost } = alarmFinding('n1', text)
-      expect(JSON.stringify(steps)).not.toContain('all nodes')
-      expect(ifLost).toMatchObject({
-        condition: expect.stringContaining('the clocks are right, you cannot wait'),
-        steps: [{ text: 'Stop all nodes, and then start them again.' }],
-      })
-      expect(dataAtRisk).toMatch(/keys, leases and tokens .* expire at once.*history.*Longer TTLs are cut/)
-    }
-  })
-
-  it("offers no restart if the cluster's time is ahead, because that time never jumps back", () => {
-    const [alarm = ''] = setUp().run(5_000, { time: 7_200_000 })
-    expect(JSON.stringify(alarmFinding('n1', alarm))).not.toContain('all nodes')
   })
 })

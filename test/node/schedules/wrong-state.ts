@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Node } from '../../../src/node/node.ts'
-import { disputeAlarmPattern, tooFarBehind } from '../../../src/protocol/dispute.ts'
+import { alarmsOf, hasProblem, isDispute, type ReceivedAlarm } from '../../../src/protocol/alarms.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { recoverFrom, remove, soon, startScheduleCluster, unlessRefused, valueAt } from './steps.ts'
 
@@ -54,7 +54,7 @@ export class WrongStateCluster implements AsyncDisposable {
   static async start({ seed = 1, voters = 3 } = {}): Promise<WrongStateCluster> {
     const alarmed = new Set<string>()
     const onLog = (id: string, message: string) => {
-      if (disputeAlarmPattern.test(message)) alarmed.add(id)
+      if (message.startsWith("the members' states differ")) alarmed.add(id)
     }
     return new WrongStateCluster(await startScheduleCluster({ seed, nodes: voters, parts, onLog }), alarmed)
   }
@@ -138,8 +138,12 @@ export class WrongStateCluster implements AsyncDisposable {
   }
 
   alarmsOf(id: string): readonly string[] {
+    return this.#alarms(id).map(({ text }) => text)
+  }
+
+  #alarms(id: string): readonly ReceivedAlarm[] {
     const members = this.#node(id)?.internals === undefined ? [] : this.cluster.node(id).cluster().members
-    return members.find(({ self }) => self)?.alarms ?? []
+    return members.filter(({ self }) => self).flatMap(alarmsOf)
   }
 
   async deleteStates(...ids: readonly string[]): Promise<void> {
@@ -213,9 +217,9 @@ export class WrongStateCluster implements AsyncDisposable {
       right: ids.filter((_, at) => values[at] === right),
       wrong: ids.filter((_, at) => values[at] === wrong),
       unready: ids.filter((id) => this.#node(id)?.notReadyReasons().length !== 0),
-      behind: ids.filter((id) => this.alarmsOf(id).some((alarm) => alarm.endsWith(tooFarBehind))),
+      behind: ids.filter((id) => this.#alarms(id).some((alarm) => hasProblem(alarm, 'disputed-and-behind'))),
     }
-    const hasAlarm = ids.some((id) => this.alarmsOf(id).some((alarm) => alarm.includes('states differ')))
+    const hasAlarm = ids.some((id) => this.#alarms(id).some(isDispute))
     const areEqual = [lists.right.length, lists.wrong.length].includes(ids.length)
     return { ...lists, hasAlarm, isCalm: !hasAlarm && lists.unready.length === 0 && areEqual }
   }

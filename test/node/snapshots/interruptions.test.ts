@@ -32,7 +32,7 @@ async function play({ fileBytes = 10_000, sources = () => ['b'], fault, freeByte
   const header = { type: 'snapshot', index: 9, term: 1, configuration, digest: '0'.repeat(32) } as const
   const sleep = async (ms: number) => {
     now += ms
-    if (receiver.alarm !== undefined) result.alarms.add(receiver.alarm)
+    if (receiver.alarm !== undefined) result.alarms.add(receiver.alarm.text)
   }
   const { receiver, seen } = await createReceiver(
     async (peer, request) => {

@@ -212,6 +212,13 @@ const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
       time: uint53,
       freeBytes: uint53,
       alarms: fc.array(shortText, { maxLength: 5 }),
+      alarmDetails: fc.array(
+        fc.record(
+          { problem: shortText, members: fc.array(shortText, { maxLength: 3 }), text: shortText },
+          { noNullPrototype: true, requiredKeys: ['problem', 'text'] },
+        ),
+        { maxLength: 5 },
+      ),
       http: shortText,
       p2p: shortText,
       redis: shortText,

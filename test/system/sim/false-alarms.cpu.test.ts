@@ -4,7 +4,6 @@
 import { assert, expect, it } from 'vitest'
 import { DisputeFile } from '../../../src/node/storage/dispute-file.ts'
 import type { Finding, Step } from '../../../src/protocol/diagnosis.ts'
-import { tooFarBehind } from '../../../src/protocol/dispute.ts'
 import { History } from '../../../src/testing/linearizability/history.ts'
 import type { Machine } from '../../../src/testing/simulator/machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -386,7 +385,7 @@ it('the operator deletes the state of a restored copy that is in an old dispute,
     await restored.putBack(copy)
     commands.start(restored)
     await cluster.world.sleep(2500)
-    expect(restored.node?.diagnosis()[0]?.summary).toContain(tooFarBehind)
+    expect(restored.node?.diagnosis()[0]?.summary).toContain('this member is too far behind')
     await settle()
     expect(isReady(restored)).toBe(true)
   }))

@@ -4,6 +4,7 @@
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
+import type { ReceivedAlarm } from '../../../protocol/alarms.ts'
 import { hasCode } from '../../../store/disk/disk.ts'
 import type { DiskControl } from './disk-control.ts'
 
@@ -21,6 +22,7 @@ export type ClusterStatusResponse = {
     readonly peer: string
     readonly lastApplied?: number
     readonly alarms: readonly string[]
+    readonly alarmDetails?: readonly ReceivedAlarm[]
     readonly digest?: { readonly index: number; readonly digest: string }
     readonly self: boolean
   }[]

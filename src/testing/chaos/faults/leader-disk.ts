@@ -1,6 +1,7 @@
 // Faults that make the leader's disk slow or hang while its process keeps running. The leader must transfer
 // its leadership and raise an alarm (rule 14).
 
+import { alarmsOf, hasProblem } from '../../../protocol/alarms.ts'
 import { eventually } from '../../eventually.ts'
 import type { DiskControl } from '../cluster/disk-control.ts'
 import { nodePollIntervalMs } from '../cluster/local-nodes.ts'
@@ -29,9 +30,8 @@ function leaderDiskFault(
       await setFaulty(disk, true)
       const hasReacted = async () => {
         const status = await cluster.tryFetchClusterStatus(leader)
-        const hasAlarm = status?.members
-          .find(({ self }) => self)
-          ?.alarms.some((alarm) => alarm.includes('disk'))
+        const own = status?.members.find(({ self }) => self)
+        const hasAlarm = own && alarmsOf(own).some((alarm) => hasProblem(alarm, 'disk-slow', 'disk-hung'))
         return hasAlarm === true && (status?.leader ?? leader) !== leader ? true : undefined
       }
       return {

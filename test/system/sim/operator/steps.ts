@@ -1,7 +1,7 @@
 // Executes one step of a finding's advice on the simulated machines.
 
+import { alarmsOf, hasProblem } from '../../../../src/protocol/alarms.ts'
 import type { Finding, Step } from '../../../../src/protocol/diagnosis.ts'
-import { tooFarBehind } from '../../../../src/protocol/dispute.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { DataLossCheck } from '../checks/data-loss.ts'
 import type { Cluster } from '../cluster.ts'
@@ -29,7 +29,7 @@ const comparisonMs = 3000
 
 function isTooFarBehind({ node }: Machine): boolean {
   const own = node?.cluster().members.find(({ self }) => self)
-  return own?.alarms.some((alarm) => alarm.endsWith(tooFarBehind)) === true
+  return own !== undefined && alarmsOf(own).some((alarm) => hasProblem(alarm, 'disputed-and-behind'))
 }
 
 export class Steps {
@@ -212,10 +212,11 @@ export class Steps {
    * then, so the operator does nothing without these words.
    */
   async #check({ members, text }: Step, { finding, asked }: Origin): Promise<Outcome> {
-    const { problem, summary } = finding
+    const { problem } = finding
     if (text.includes('with the current file, and with --restored')) return this.#restartIfOutdated(members)
-    if (text.includes('delete only its directory state-N'))
-      return summary.includes(tooFarBehind) ? this.#deleteStateBehind(members) : this.#deleteWrongState()
+    if (text.includes('Stop it, delete only its directory state-N')) return this.#deleteStateBehind(members)
+    if (text.includes('Stop the wrong member, delete only its directory state-N'))
+      return this.#deleteWrongState()
     if (text.includes('If they stop a node that was removed, start'))
       return this.#discardRemoved(members, asked)
     if (text.includes('a cluster of its own, stop it for good')) return this.#discardOutsider(members)
