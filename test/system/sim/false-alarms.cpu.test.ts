@@ -338,6 +338,36 @@ it('a duplicate process on a copy may acknowledge writes that its original lacks
     expect(cluster.counts.get('runs that lose acknowledged writes')).toBe(1)
   }))
 
+it('the operator empties a duplicate process that a recovery has left behind, and not its original', () =>
+  play(3, async (setting) => {
+    const { cluster, commands, settle } = setting
+    const { machines, twins, world } = cluster
+    const id = await incidents.get('a twin on a copy')?.(setting)
+    const original = machines.find((machine) => machine.id === id)
+    const [survivor, lost] = machines.filter((machine) => machine !== original)
+    const [twin] = twins
+    assert(original && survivor && lost && twin)
+    // The duplicate misses the recovery, so it keeps the data of the first cluster.
+    await commands.stop(twin)
+    twins.length = 0
+    await cluster.lose(lost)
+    await commands.empty(original)
+    commands.start(original)
+    await settle()
+    expect(isRecovered(survivor)).toBe(true)
+    twins.push(twin)
+    commands.start(twin)
+    await world.sleep(6000)
+    const [finding] = twin.node?.diagnosis() ?? []
+    assert(finding?.problem === 'left-behind' && finding.ifLost !== undefined, JSON.stringify(finding))
+    const { startCount } = original
+    const steps = new Steps(cluster, setting)
+    for (const step of finding.ifLost.steps) await steps.take(step, { finding, asked: twin })
+    expect(original.startCount).toBe(startCount)
+    await world.sleep(500)
+    expect(isRecovered(twin)).toBe(true)
+  }))
+
 it('the operator repeats a recovery that was refused because of a removed node', () =>
   play(3, async ({ cluster, commands, settle }) => {
     const { leader, machines, network, world } = cluster

@@ -47,10 +47,10 @@ export class Steps {
     if (step.action === 'check') return this.#check(step, origin)
     if (step.action === 'restore') this.#checkHarm(origin.asked, step)
     if (step.action === 'restore') return this.#bootstrapAgain(origin)
-    const { machines, lost } = this.#cluster
+    const { lost } = this.#cluster
     let outcome: Outcome = 'nothing to do'
     for (const id of step.members) {
-      const machine = machines.find((one) => one.id === id)
+      const machine = this.#machineNamed(id, origin)
       // Skips a lost machine, unless the step gives the node a new key and so needs nothing from the old
       // machine.
       if (machine === undefined || (lost.has(machine) && step.newKey !== true)) continue
@@ -60,6 +60,15 @@ export class Steps {
       else if (own !== 'nothing to do') return own
     }
     return outcome
+  }
+
+  /**
+   * A duplicate process has the name of its original. If it reports that the cluster has left it behind, its
+   * steps concern its own data, and the operator takes them on the machine that it has asked.
+   */
+  #machineNamed(id: string, { finding, asked }: Origin): Machine | undefined {
+    if (finding.problem === 'left-behind' && asked.id === id) return asked
+    return this.#cluster.machines.find((one) => one.id === id)
   }
 
   /** Fails the run if this step costs a member its data or its vote, although harmless steps would do. */
