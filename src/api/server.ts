@@ -164,7 +164,6 @@ export class Api {
       serverFactory: (handleWithFastify) => {
         listener = createListener({
           connectionLimiter: budget.connectionLimiter,
-          logger,
           responseContext,
           handleRequest: (message, response) => {
             if (tryHandle(message, response)) return

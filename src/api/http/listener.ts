@@ -5,7 +5,7 @@ import type { IncomingMessage, RequestListener, Server, ServerOptions, ServerRes
 import https from 'node:https'
 import type { ConnectionLimiter } from '../../budget/connection-limit.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Logger, TlsPair } from '../../service/listening.ts'
+import type { TlsPair } from '../../service/listening.ts'
 import { invalid } from '../../service/refusals.ts'
 import { recordExpectContinue, startBodyTimer } from './body.ts'
 import { Connections } from './connections.ts'
@@ -16,7 +16,7 @@ import {
   isAuthenticationOverdue,
 } from './fast-connection.ts'
 import { http } from './node-http.ts'
-import { findChangedInternals } from './node-internals.ts'
+import { changedInternalsError, requireKnownInternals } from './node-internals.ts'
 import type { ResponseContext } from './response-context.ts'
 
 /**
@@ -58,11 +58,10 @@ export type Listener = {
 
 /**
  * Creates the server, which passes each request to `handleRequest` once its head is complete. The server does
- * not listen yet.
+ * not listen yet. Throws with a message for the operator if this Node's `node:http` is not as expected.
  */
 export function createListener(options: {
   readonly connectionLimiter: ConnectionLimiter
-  readonly logger: Logger
   readonly responseContext: ResponseContext
   readonly handleRequest: RequestListener
   /**
@@ -73,6 +72,7 @@ export function createListener(options: {
   readonly tls: TlsPair | undefined
   readonly clientTimeouts: ClientTimeouts
 }): Listener {
+  requireKnownInternals()
   const { responseContext, handleRequest, tryHandleFastRequest, tls, clientTimeouts } = options
   const connections = new Connections({
     maxHeaderBytes,
@@ -130,6 +130,7 @@ export function createListener(options: {
   server.maxHeadersCount = 0
   const connectionEvent = tls === undefined ? 'connection' : 'secureConnection'
   const nodeHttpListeners = server.listeners(connectionEvent)
+  if (nodeHttpListeners.length === 0) throw changedInternalsError(`there is no ${connectionEvent} listener`)
   server.removeAllListeners(connectionEvent)
   const deps: FastConnectionDependencies = {
     clientTimeouts,
@@ -144,23 +145,8 @@ export function createListener(options: {
   // Node's own method is replaced, because Node does not know the requests on the fast path. It would take a
   // connection with such a request for idle, and close it.
   server.closeIdleConnections = () => connections.closeIdle()
-  const changedInternals =
-    nodeHttpListeners.length === 0 ? `there is no ${connectionEvent} listener` : findChangedInternals()
-  if (changedInternals !== undefined)
-    options.logger.warn(
-      { reason: changedInternals },
-      `the HTTP fast path is off, because the internals of Node ${process.versions.node} differ`,
-    )
   options.connectionLimiter.limitConnectionsOf(server, {
     onAccepted: (socket, client) => {
-      if (changedInternals !== undefined) {
-        deps.attachToNodeHttp(socket)
-        connections.addSocket(socket, client, () => false)
-        // Without the fast path, the server cannot see how many bytes `node:http` has buffered. So the memory
-        // budget counts the largest possible request head for this connection.
-        client.reserveInputMemory(maxHeaderBytes)
-        return
-      }
       const connection = new FastConnection(socket, client, deps)
       connections.addSocket(socket, client, () => connection.isBusy)
     },

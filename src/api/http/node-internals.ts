@@ -4,11 +4,30 @@
 import { Socket } from 'node:net'
 import { http } from './node-http.ts'
 
+/** The release line of the Node that Trivet's archives bring, and with which the tests run. */
+const testedNode = '26.15'
+
+/**
+ * Throws with a message for the operator if `node:http` behaves differently. Plain `node:http` is no way out:
+ * it still reads a request after its 408, so a refused write could take effect (`safety.md`, rule 17).
+ */
+export function requireKnownInternals(): void {
+  const change = findChangedInternals()
+  if (change !== undefined) throw changedInternalsError(change)
+}
+
+/** `change` says how `node:http` differs. */
+export function changedInternalsError(change: string): Error {
+  return new Error(
+    `Trivet needs Node ${testedNode} with an unpatched node:http, because that module works differently in this Node ${process.versions.node} (${change}).`,
+  )
+}
+
 /**
  * Probes `node:http` with an unconnected socket and a server that does not listen. Returns a description of
  * the first changed behaviour, or undefined if nothing has changed.
  */
-export function findChangedInternals(): string | undefined {
+function findChangedInternals(): string | undefined {
   const server = http.createServer()
   const socket = new Socket()
   let requestCount = 0

@@ -6,7 +6,6 @@ import type { Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, expect, test, vi } from 'vitest'
 import { http } from '../../../src/api/http/node-http.ts'
-import { findChangedInternals } from '../../../src/api/http/node-internals.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { secrets } from '../../support/bootstrap.ts'
@@ -422,29 +421,14 @@ test('a request is aborted when its client disconnects', async () => {
   expect(logger.lines).toEqual([])
 })
 
-// The server must still limit the number of pipelined requests.
-test('the server falls back to plain node:http if the Node.js internals that the fast path needs have changed', async () => {
-  expect(findChangedInternals()).toBeUndefined()
-  const fast = await startApiFixture()
+test('a server refuses to start if node:http has changed, because a write could take effect after its 408 (rule 17)', async () => {
   // This mock imitates a Node whose parser reads only from the socket's native handle, without a data
   // listener.
   const { createServer } = http
   vi.spyOn(http, 'createServer').mockImplementation((...args) =>
     createServer(...args).on('connection', (socket: Socket) => socket.removeAllListeners('data')),
   )
-  const plain = await startApiFixture()
-  expect(JSON.stringify(plain.logger)).toContain('the HTTP fast path is off')
-  for (const request of [
-    put(path, 'v'),
-    get(path),
-    get('/v1/me'),
-    get(path, 'Host: x\r\n'),
-    'nonsense\r\n\r\n',
-  ])
-    expect(await exchange(plain, request, 'either way')).toBe(await exchange(fast, request, 'either way'))
-  const client = await plain.raw()
-  client.say(get(path).repeat(100))
-  await client.until(({ answers }) => answers.length === 100)
-  client.say(get(path).repeat(300))
-  await client.until(({ closed, socket }) => closed || socket.readableEnded)
+  await expect(startApiFixture()).rejects.toThrow(
+    /^Trivet needs Node .*the parser is not the one data listener/,
+  )
 })

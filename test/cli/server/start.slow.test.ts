@@ -52,6 +52,28 @@ function expectRefusal(finished: Finished, message: RegExp): void {
 }
 
 describe('a start is refused before anything is changed', () => {
+  it.each([
+    'start --config cluster.yml --node n1 --threads 0',
+    'start --config cluster.yml --node n1 --threads 1',
+    'dev --data dev --nodes 1',
+  ])('names the Node that it needs if node:http has changed (rule 17): %s', async (command) => {
+    const at = await setUpNode()
+    // Imitates a Node whose parser reads only from the socket's native handle, without a data listener.
+    await writeFile(
+      join(at.directory, 'changed.cjs'),
+      `const http = require('node:http'), { createServer } = http
+      http.createServer = (...args) => createServer(...args).on('connection', (socket) => socket.removeAllListeners('data'))`,
+    )
+    const ports = command.startsWith('dev') ? ['--http-port', `${at.http}`, '--p2p-port', `${at.p2p}`] : []
+    const finished = await trivet([...command.split(' '), ...ports], {
+      cwd: at.directory,
+      env: { NODE_OPTIONS: '--require ./changed.cjs' },
+    })
+    expectRefusal(finished, /^Trivet needs Node [\d.]+ with an unpatched node:http/)
+    expect(await readdir(at.data)).toEqual(['peer.key'])
+    expect((await readdir(at.directory)).sort()).toEqual(['changed.cjs', 'cluster.yml', 'n1'])
+  })
+
   it('refuses to start when the HTTP or libp2p port is in use', async () => {
     for (const name of ['http', 'p2p'] as const) {
       const at = await setUpNode()
