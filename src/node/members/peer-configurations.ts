@@ -66,12 +66,16 @@ export class PeerConfigurations {
 
   /**
    * Returns the newest known members: `ownConfiguration` from this node's log, or those that a peer has
-   * announced.
+   * announced. Only announcements for which `counts` is true are considered.
    */
-  newest(ownConfiguration: MembersAtIndex): MembersAtIndex {
+  newest(
+    ownConfiguration: MembersAtIndex,
+    counts: (announcement: MembersAtIndex) => boolean = () => true,
+  ): MembersAtIndex {
     let newestConfiguration = ownConfiguration
     for (const announcement of this.#announcements.values())
-      if (announcement.index > newestConfiguration.index) newestConfiguration = announcement
+      if (announcement.index > newestConfiguration.index && counts(announcement))
+        newestConfiguration = announcement
     return newestConfiguration
   }
 

@@ -82,6 +82,21 @@ it.each([
   },
 )
 
+it.each([
+  ['the same configuration', 5, 'other', true],
+  ['an earlier one that names the same log', 4, 'other', true],
+  ['a later one that names the same log, which a leader has admitted again', 6, 'other', false],
+  ['an earlier one that names a third log', 4, 'third', false],
+])(
+  'a new id supersedes only the announcement that caused it, and its like: %s',
+  (_, index, id, isSuperseded) => {
+    const { own } = setUp()
+    expect(own.isSuperseded(configurationNaming(index, { id }))).toBe(false)
+    own.check(configurationNaming(5, { id: 'other' }))
+    expect(own.isSuperseded(configurationNaming(index, { id }))).toBe(isSuperseded)
+  },
+)
+
 it('a node stops if the cluster lists another Raft log for it four times in a row, because a second process must use its identity', async () => {
   const { own, seen } = setUp()
   for (let round = 0; round < 4; round++) {
