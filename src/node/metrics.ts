@@ -1,8 +1,10 @@
 // Collects the metrics of a node from its parts, and counts elections and leader changes.
 
 import type { Member, MemberId, RaftStatus } from '../raft/types.ts'
+import { wallTimeOf } from '../store/model/times.ts'
+import { refusedFrom } from '../store/model/token-expiry.ts'
 import type { ActiveNode } from './active-node.ts'
-import type { NodeMetrics, QueueLevel } from './node-api.ts'
+import type { NodeApi, NodeMetrics, QueueLevel } from './node-api.ts'
 import type { NodeParts } from './parts.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
@@ -41,16 +43,16 @@ export class ElectionCounter {
 }
 
 /**
- * Returns the current metrics of a node. `time` is the cluster time. The metrics of parts that do not exist
+ * Returns the current metrics of a node. The metrics of parts that do not exist
  * yet are undefined or zero.
  */
 export function gatherMetrics(
   parts: NodeParts,
   activeNode: ActiveNode | undefined,
   electionCounter: ElectionCounter,
-  time: number,
+  { time, state: { offsets } }: Pick<NodeApi, 'time' | 'state'>,
 ): NodeMetrics {
-  const { transport, storage, clusterView, spaceMonitor, watchHub, name } = parts
+  const { transport, storage, clusterTime, spaceMonitor, watchHub, name } = parts
   const members = parts.members.currentMembers
   const { replica, supervisor, speedMonitor } = activeNode ?? {}
   const { outboxes, ...counters } = transport.counters()
@@ -70,9 +72,10 @@ export function gatherMetrics(
     longReads: storage.logAndState?.machine.reads.longReadCount() ?? 0,
     leases: storage.logAndState?.machine.catalog.leaseUsage,
     sessions: storage.logAndState?.machine.catalog.sessionUsage,
-    expiringTokens: storage.logAndState?.machine.catalog
-      .expiringTokens(maxExpiringTokens)
-      .map(({ name, expires }) => ({ name, leftMs: expires - time })),
+    expiringTokens: storage.logAndState?.machine.catalog.expiringTokens(maxExpiringTokens).map((token) => ({
+      name: token.name,
+      leftMs: refusedFrom(token, offsets) - wallTimeOf(time, offsets),
+    })),
     repairs: {
       log: repairs.filter(({ what }) => what === 'log').length,
       state: repairs.filter(({ what }) => what !== 'log').length,
@@ -85,7 +88,7 @@ export function gatherMetrics(
     freeBytes: spaceMonitor.freeBytes,
     isDiskSlow: speedMonitor?.diskReport.isSick ?? false,
     areLinksSlow: speedMonitor?.linkReport.isSlow ?? false,
-    clocks: clusterView.clockOffsets(members),
+    clocks: { clock: clusterTime.clockAheadMs, time: clusterTime.wallTimeAheadMs(offsets) },
   }
 }
 

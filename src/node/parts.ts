@@ -3,6 +3,7 @@
 import type { NodeAddress, NodeSettings } from './config/settings.ts'
 import type { NodeContext } from './context.ts'
 import type { NodeDependencies } from './dependencies.ts'
+import type { ClusterTime } from './health/cluster-time.ts'
 import type { ClusterView } from './health/cluster-view.ts'
 import type { DeletionDetector } from './health/deletion-detector.ts'
 import type { SpaceMonitor } from './health/space-monitor.ts'
@@ -21,6 +22,7 @@ export type NodeParts = Omit<NodeDependencies, 'onFatal'> &
     readonly members: Members
     readonly oldMembers: OldMembers
     readonly clusterView: ClusterView
+    readonly clusterTime: ClusterTime
     readonly spaceMonitor: SpaceMonitor
     readonly deletionDetector: DeletionDetector
     readonly load: LoadMeter

@@ -2,8 +2,11 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import type { Clock } from '../runtime/clock.ts'
+import { isExpired } from '../store/model/expiry.ts'
 import type { LocalState } from '../store/model/reads.ts'
 import { resourceConsumerKeyOf } from '../store/model/subject-share.ts'
+import type { LogTime } from '../store/model/times.ts'
+import { givenExpiryOf, isExpiring } from '../store/model/token-expiry.ts'
 import type { Token } from '../store/model/tokens.ts'
 
 type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'hashOfToken'>>
@@ -73,12 +76,13 @@ export class TokenLookup {
   }
 
   /** Returns the token from the cache or from the initial tokens, for a node that has no state. */
-  findCached(secretHash: string): Token | undefined {
+  findCached(secretHash: string, time: LogTime): Token | undefined {
     const token =
       this.#recentTokens.get(secretHash) ?? this.#initialTokens.find((initial) => initial.hash === secretHash)
     // Check the expiry here. Normally a log entry deletes an expired token, but a node without a state
     // applies no log entries.
-    return token?.expires !== undefined && token.expires <= this.#clock.wall() ? undefined : token
+    if (token === undefined || !isExpiring(token)) return token
+    return isExpired(token, time) || givenExpiryOf(token) <= this.#clock.wall() ? undefined : token
   }
 }
 

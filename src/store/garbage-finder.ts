@@ -7,6 +7,7 @@ import type { RowSource } from './engine/pages.ts'
 import type { StateGuard } from './engine/state-guard.ts'
 import type { Histories } from './history/histories.ts'
 import type { DueRecord, ExpiredItems } from './model/commands.ts'
+import type { LogTime } from './model/times.ts'
 import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
 import { findExpiredItems } from './reads/expired-items.ts'
 
@@ -40,10 +41,9 @@ export class GarbageFinder {
   }
 
   /**
-   * Returns at most `limit` records and tokens that expire at `now` or before, earliest first. `now` is in
-   * milliseconds since the epoch.
+   * Returns at most `limit` records and tokens that expire at `now` or before, earliest first.
    */
-  async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
+  async findExpiredItems(now: LogTime, limit: number): Promise<ExpiredItems> {
     const { database, overlay, clock, guard, appliedState } = this.#options
     const { tokens, changes } = appliedState
     guard.checkUsable()
@@ -53,7 +53,10 @@ export class GarbageFinder {
   }
 
   /** Yields pages of the records that expire at `now` or before. */
-  async *expiredRecordPages(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
+  async *expiredRecordPages(
+    now: LogTime,
+    query: DueRecordsQuery,
+  ): AsyncGenerator<readonly DueRecord[], void> {
     const { earliestExpiry } = this.#options.appliedState.changes.nextExpiries
     const pages = dueRecords(this.#options, { earliestExpiry, now }, query)
     const readNextPage = () => this.#options.guard.readIfUsable(() => pages.next())
@@ -71,7 +74,7 @@ export class GarbageFinder {
   }
 
   /** Whether an entry with this log time would end a lease. */
-  hasExpiredLease(time: number): boolean {
+  hasExpiredLease(time: LogTime): boolean {
     return this.#options.appliedState.leases.hasExpiredLease(time)
   }
 

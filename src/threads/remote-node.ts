@@ -45,6 +45,7 @@ import {
 } from '../store/model/reads.ts'
 import type { WriteSetCommand } from '../store/model/scripts.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
+import type { LogTime, WallOffsets } from '../store/model/times.ts'
 import type { Token } from '../store/model/tokens.ts'
 import type { ForwardedMethodName } from './node-host.ts'
 import { NodeThreadClient } from './node-thread.ts'
@@ -82,6 +83,10 @@ class RemoteState implements StateReader {
 
   get revision(): number {
     return this.#nodeThread.nodeStatus.revision
+  }
+
+  get offsets(): WallOffsets {
+    return this.#nodeThread.offsets
   }
 
   get versionInForce(): number {
@@ -231,7 +236,7 @@ export class RemoteNode implements NodeApi {
     return this.#nodeThread.nodeStatus.condition
   }
 
-  get time(): number {
+  get time(): LogTime {
     return Math.floor(
       this.#nodeThread.nodeStatus.time + performance.now() - this.#nodeThread.lastMessageReceivedAt,
     )

@@ -2,6 +2,7 @@
 // carries the tokens and stores that have changed.
 
 import type { LocalNode } from '../node/node-api.ts'
+import { noOffsets } from '../store/model/times.ts'
 import { type CatalogSync, clusterIdOf } from './catalog-sync.ts'
 import type { MsgpackPort } from './message-port.ts'
 import type { RpcResponse, ThreadMessage } from './thread-messages.ts'
@@ -30,6 +31,7 @@ export class ResponseBatcher {
   readonly #batchesAwaitingStores: ResponseBatch[] = []
   #isSendingStores = false
   #sentRevision = 0
+  #sentOffsets = noOffsets
   /** The responses that are collected for the next message. They all come from one revision. */
   #responses: RpcResponse[] = []
   #revision = 0
@@ -109,6 +111,7 @@ export class ResponseBatcher {
       commandVersion,
       maxValueBytes: state.maxValueBytes,
       time,
+      offsets: state.offsets === this.#sentOffsets ? undefined : state.offsets,
       condition,
       clusterId: clusterIdOf(this.#node),
       changedTokens: this.#catalogSync.takeChangedTokens(),
@@ -117,6 +120,7 @@ export class ResponseBatcher {
       responses,
     }
     this.#sentRevision = revision
+    this.#sentOffsets = state.offsets
     this.#port.post(message, valueBytes)
   }
 }

@@ -15,6 +15,7 @@ import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
+import type { LogTime, WallOffsets } from '../store/model/times.ts'
 import type { Token } from '../store/model/tokens.ts'
 
 /**
@@ -64,7 +65,9 @@ export type ThreadMessage = {
   readonly versionInForce: number
   readonly commandVersion: number
   readonly maxValueBytes: number
-  readonly time: number
+  readonly time: LogTime
+  /** Undefined unless they have changed, because they can be longer than all other fields. */
+  readonly offsets: WallOffsets | undefined
   readonly condition: NodeCondition
   /** Undefined while the node has no state. The client thread then forgets all tokens and stores. */
   readonly clusterId: string | undefined

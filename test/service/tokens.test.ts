@@ -1,6 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { realClock } from '../../src/runtime/clock.ts'
 import { TokenLookup } from '../../src/service/tokens.ts'
+import { asWallTime } from '../../src/store/model/times.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { bootstrapRecord, TestStates, tokens } from '../support/state-fixtures.ts'
 
@@ -27,11 +28,12 @@ it('finds a token by its name without scanning all tokens (rule 22)', async () =
   expect(scan).not.toHaveBeenCalled()
 })
 
-it('a node that has lost its local data still expires a cached token, by its wall clock', () => {
-  let now = 999
-  const token = { ...tokens.cart, expires: 1000 }
+it('a node that has lost its local data still expires a cached token, by its wall clock or its count', () => {
+  let now = 4999
+  const token = { ...tokens.cart, expires: 1000, wallExpires: asWallTime(5000) }
   const finder = new TokenLookup({ token: () => undefined }, [token], { ...realClock, wall: () => now })
-  expect(finder.findCached(token.hash)).toBe(token)
-  now = 1000
-  expect(finder.findCached(token.hash)).toBeUndefined()
+  expect(finder.findCached(token.hash, 999)).toBe(token)
+  expect(finder.findCached(token.hash, 1000)).toBeUndefined()
+  now = 5000
+  expect(finder.findCached(token.hash, 999)).toBeUndefined()
 })

@@ -12,6 +12,7 @@ import { expectHistoryMatchesModel } from './history/model-comparison.ts'
 import type { Written } from './random-logs/logs.ts'
 import { type ModelChange, text } from './reference/records.ts'
 import type { Model } from './reference/state.ts'
+import { isPastWallExpiry } from './reference/token-ends.ts'
 
 /** Converts bytes to text, so that a `Buffer` and a `Uint8Array` with the same bytes compare as equal. */
 function toComparable(value: unknown): unknown {
@@ -135,7 +136,11 @@ export async function expectMatchesModel(state: StateMachine, model: Model, step
   const listed = model.liveTokens().filter(({ login, replaced }) => !(login && replaced))
   expectSame([...state.catalog.tokens()].sort(byHash), listed.sort(byHash), 'the tokens')
   for (const token of model.liveTokens())
-    expectSame(state.catalog.token(token.hash), token, 'the token of a secret')
+    expectSame(
+      state.catalog.token(token.hash),
+      isPastWallExpiry(model, token) ? undefined : token,
+      'the token of a secret',
+    )
   expectSame(
     (await state.catalog.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
       id,

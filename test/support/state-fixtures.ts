@@ -8,11 +8,17 @@ import type { Entry } from '../../src/raft/types.ts'
 import { type Clock, realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
-import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
+import { type EntryLayout, encodeEntryData } from '../../src/store/commands/entry-data.ts'
 import type { StateFailure } from '../../src/store/engine/failure.ts'
 import type { Rows, StateLevel } from '../../src/store/engine/level.ts'
 import type { BootstrapRecord } from '../../src/store/model/bootstrap-record.ts'
-import type { Command, CommandBatch, Condition, RequestId } from '../../src/store/model/commands.ts'
+import type {
+  Command,
+  CommandBatch,
+  Condition,
+  FixedExpiry,
+  RequestId,
+} from '../../src/store/model/commands.ts'
 import type { AppliedCommand, Outcome } from '../../src/store/model/outcomes.ts'
 import type { Principal, Token } from '../../src/store/model/tokens.ts'
 import { replicatedRange } from '../../src/store/rows/row-keys.ts'
@@ -79,7 +85,7 @@ type SetOptions = {
   readonly contentType?: string
   readonly conditions?: readonly Condition[]
   readonly requestId?: RequestId
-  readonly ttl?: number | { readonly until: number }
+  readonly ttl?: number | FixedExpiry
 }
 
 export function set(key: string | Uint8Array, value: string | Uint8Array, options: SetOptions = {}): Command {
@@ -147,13 +153,18 @@ export function batch(
   }
 }
 
-/** Builds a log entry of the type `commands`. */
+/** Builds a log entry of the type `commands`. With an `offset` of the wall time, it has format 2. */
 export function entry(
   index: number,
   batches: readonly CommandBatch[],
   time = bootstrapRecord.bootstrappedAt + index,
+  { term = 1, offset }: { readonly term?: number; readonly offset?: number | undefined } = {},
 ): Entry {
-  return { type: 'commands', index, term: 1, data: encodeEntryData({ time, batches }) }
+  const layout: EntryLayout =
+    offset === undefined
+      ? { format: 1 }
+      : { format: 2, position: { index, term }, offsets: { offset, maxOffset: offset } }
+  return { type: 'commands', index, term, data: encodeEntryData({ time, batches }, layout) }
 }
 
 /** Opens state machines for a test and records their failures. It closes them after the test. */
@@ -192,6 +203,8 @@ export class Machine {
   readonly state: StateMachine
   /** The highest command version that every member supports. */
   understood = 3
+  /** The offset of the wall time in the next entries. */
+  offset: number | undefined
   #number: number
 
   constructor(state: StateMachine, answered = 0) {
@@ -217,7 +230,9 @@ export class Machine {
       return [this.#number, command] as const
     })
     const applied = await this.apply(
-      entry(this.next, [batch(numbered, { acked, peer: 'client', understood: this.understood })], time),
+      entry(this.next, [batch(numbered, { acked, peer: 'client', understood: this.understood })], time, {
+        offset: this.offset,
+      }),
     )
     return applied.map(({ outcome }) => outcome)
   }

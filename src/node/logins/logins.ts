@@ -12,13 +12,19 @@ import { supports } from '../../store/model/features.ts'
 import { isWithinMinter } from '../../store/model/grants.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
+import { type WallTime, wallTimeOf } from '../../store/model/times.ts'
+import { refusedFrom } from '../../store/model/token-expiry.ts'
 import type { Principal } from '../../store/model/tokens.ts'
 import { isSameQuota } from '../../store/model/user-quota.ts'
 import { withDeadline } from '../model/waiters.ts'
 import type { LocalNode, LoginCheck, LoginRequest, LoginResult, WaitOptions } from '../node-api.ts'
 import { describeUnsupportedLimit, LoginRuleReviewer } from './rule-review.ts'
 
-type IssuedSecret = Omit<LoginResult, 'isNew'> & { readonly hash: string; readonly renewAt: number }
+type IssuedSecret = Omit<LoginResult, 'isNew'> & {
+  readonly hash: string
+  /** The wall time at which half of the secret's TTL has passed. */
+  readonly renewAt: number
+}
 
 type LoginNode = Pick<LocalNode, 'state' | 'time' | 'commandVersion' | 'cluster' | 'barrier' | 'execute'>
 
@@ -108,11 +114,16 @@ export class Logins {
     throw unsuitableServiceTokenError(name)
   }
 
+  get #now(): WallTime {
+    return wallTimeOf(this.#node.time, this.#node.state.offsets)
+  }
+
   #reusableSecret({ minter, name, grants, share, quota }: LoginRequest): IssuedSecret | undefined {
     const lastSecret = this.#issuedSecrets.get(name)
-    if (lastSecret === undefined || this.#node.time >= lastSecret.renewAt) return undefined
+    if (lastSecret === undefined || this.#now >= lastSecret.renewAt) return undefined
     const token = this.#node.state.token(lastSecret.hash)
-    if (token?.mintedBy !== minter || token.expires !== lastSecret.expires) return undefined
+    if (token?.mintedBy !== minter || refusedFrom(token, this.#node.state.offsets) !== lastSecret.expires)
+      return undefined
     if (token.share !== share || !isSameQuota(token.quota, quota)) return undefined
     return grantsAsText(token.principal) === grantsAsText({ type: 'component', grants })
       ? lastSecret
@@ -125,7 +136,7 @@ export class Logins {
     const { outcome } = await this.#node.execute({ type: 'logIn', token, ...login }, { deadline })
     if (outcome.type !== 'loggedIn') throw loginErrorOf(outcome, request, this.#node.commandVersion)
     const { expires } = outcome
-    const now = this.#node.time
+    const now = this.#now
     const issuedSecret = { secret, hash: login.hash, expires, renewAt: (now + expires) / 2 }
     this.#issuedSecrets.delete(login.name)
     for (const [name, { renewAt }] of this.#issuedSecrets) {

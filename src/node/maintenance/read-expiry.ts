@@ -5,6 +5,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Command, InternalCommand } from '../../store/model/commands.ts'
+import type { LogTime } from '../../store/model/times.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WaitOptions } from '../node-api.ts'
 
@@ -13,15 +14,15 @@ type ReplicaForReads = {
   readonly raft: { readonly leader: string | undefined }
   readonly machine:
     | {
-        readonly time: number
+        readonly time: LogTime
         readonly garbage: Pick<StateMachine['garbage'], 'findExpiredItems' | 'hasExpiredLease'>
       }
     | undefined
   /**
-   * The leader's time when it last confirmed a read for this node, in milliseconds since the epoch; 0 before
+   * The leader's time when it last confirmed a read for this node; 0 before
    * the first confirmation.
    */
-  readonly leaderTime: number
+  readonly leaderTime: LogTime
   execute(command: Command, options: WaitOptions): Promise<unknown>
 }
 
@@ -51,7 +52,7 @@ export class ExpiryBeforeReads {
     this.#options = options
   }
 
-  get leaderTime(): number {
+  get leaderTime(): LogTime {
     return this.#options.replica.leaderTime
   }
 
@@ -59,7 +60,7 @@ export class ExpiryBeforeReads {
    * Resolves when this node has applied an entry with a timestamp of at least `time`. Also resolves if no
    * such entry can be committed now.
    */
-  async advanceLogTimeTo(time: number): Promise<void> {
+  async advanceLogTimeTo(time: LogTime): Promise<void> {
     const { replica, clock } = this.#options
     // The state is also behind while a lease that has expired by `time` still exists. The timestamp of an
     // entry becomes visible first, and the leases that it expires end later in the same entry.

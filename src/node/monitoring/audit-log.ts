@@ -13,6 +13,7 @@ import {
 } from '../../store/model/audit.ts'
 import type { Command } from '../../store/model/commands.ts'
 import type { AppliedCommand, Outcome } from '../../store/model/outcomes.ts'
+import { formatLogTime, type LogTime, type WallOffsets } from '../../store/model/times.ts'
 import type { Token } from '../../store/model/tokens.ts'
 
 export type TokenReport = AuditReport & { readonly token: Pick<Token, 'name' | 'hash'> }
@@ -24,15 +25,16 @@ export type AuditApi = {
    */
   record(report: TokenReport): Promise<void>
   /** Reads a page of audit entries. Rejects with `not-ready` while the node has no state. */
-  read(query: ResolvedAuditQuery): Promise<AuditPage<number>>
+  read(query: ResolvedAuditQuery): Promise<AuditPage<LogTime>>
 }
 
 type AuditLogOptions = {
   readonly node: {
     readonly commandVersion: number
+    readonly state: { readonly offsets: WallOffsets }
     execute(command: Command, wait: { readonly deadline: number }): Promise<{ readonly outcome: Outcome }>
   }
-  readonly read: (query: ResolvedAuditQuery) => AuditPage<number>
+  readonly read: (query: ResolvedAuditQuery) => AuditPage<LogTime>
   readonly clock: Clock
   readonly logger: Pick<Logger, 'info' | 'warn'>
 }
@@ -66,7 +68,7 @@ export class AuditLog implements AuditApi {
     this.#options = options
   }
 
-  async read(query: ResolvedAuditQuery): Promise<AuditPage<number>> {
+  async read(query: ResolvedAuditQuery): Promise<AuditPage<LogTime>> {
     return this.#options.read(query)
   }
 
@@ -102,7 +104,7 @@ export class AuditLog implements AuditApi {
   #writeLine({ time, pool, account, ...entry }: AuditRecord, index: number, isReplay: boolean): void {
     const { logger } = this.#options
     const lineCount = pool === 'admin' ? 0 : this.#countLine(account, time)
-    const at = new Date(time).toISOString()
+    const at = formatLogTime(time, this.#options.node.state.offsets)
     if (lineCount <= maxLinesPerSecond)
       logger.info({ ...entry, at, index }, isReplay ? 'audit replay' : 'audit')
     else if (lineCount === maxLinesPerSecond + 1)

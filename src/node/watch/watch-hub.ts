@@ -188,7 +188,7 @@ export class WatchHub {
   }
 
   /**
-   * Sends progress events and keep-alives, and ends the streams of a node without a leader. Call this about
+   * Sends progress events and keep-alives, and ends the streams of expired tokens and of a node without a leader. Call this about
    * every second. `isClosed` is true if the node refuses requests, because it was removed from its cluster or
    * doubts that it is a member.
    */
@@ -202,6 +202,11 @@ export class WatchHub {
     const revision = this.#state?.isPublished === true ? this.#state.revision : undefined
     const { isStalled } = this.#scheduler
     for (const watcher of this.#watchers) {
+      // No command announces that a token is past its wall time (rule 23).
+      if (this.#state !== undefined && this.#state.catalog.token(watcher.query.token) === undefined) {
+        watcher.end({ type: 'revoked' })
+        continue
+      }
       if (watcher.nextProgressAt > now) continue
       if (watcher.isLive && revision !== undefined) watcher.enqueueProgress(revision)
       // A node whose disk hangs sends no keep-alives, so that its clients switch to another node.

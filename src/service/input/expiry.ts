@@ -6,6 +6,7 @@ import { parseTime } from '../../protocol/time.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import type { FixedExpiry, Ttl } from '../../store/model/commands.ts'
 import { isLeaseId, type LeaseExpiry } from '../../store/model/leases.ts'
+import { asWallTime } from '../../store/model/times.ts'
 import { invalid } from '../refusals.ts'
 
 export type ExpiryInput = {
@@ -48,7 +49,7 @@ export function parseExpiry({ ttl, expires, lease }: ExpiryInput): {
   if (expiryTime === undefined || expiryTime < 1)
     throw invalid('expires', 'expires must be a time since 1970 with a zone, such as 2027-01-31T12:00:00Z')
   if (ttl !== undefined) throw invalid('expires', 'ttl and expires must not be given together')
-  return { ttl: { until: expiryTime } }
+  return { ttl: { until: asWallTime(expiryTime) } }
 }
 
 /**

@@ -2,13 +2,14 @@
 
 import { lacksZone, parseTime } from '../../protocol/time.ts'
 import type { HistoryPoint } from '../../store/model/history.ts'
+import { asWallTime } from '../../store/model/times.ts'
 import { invalid } from '../refusals.ts'
 
 /** Parses a revision or a time with a zone. Throws `invalid-request` and names the field. */
 export function parsePoint(field: string, text: string): HistoryPoint {
   if (/^(0|[1-9]\d{0,14})$/.test(text)) return { revision: Number(text) }
   const time = parseTime(text)
-  if (time !== undefined) return { time }
+  if (time !== undefined) return { time: asWallTime(time) }
   if (lacksZone(text))
     throw invalid(
       field,

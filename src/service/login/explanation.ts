@@ -3,6 +3,7 @@
 import type { LoginRule } from '../../node/config/config-logins.ts'
 import type { LoginExplanation } from '../../protocol/login.ts'
 import type { Clock } from '../../runtime/clock.ts'
+import { asWallTime } from '../../store/model/times.ts'
 import { IssuerKeys } from './issuer-keys.ts'
 import { type JwtVerification, JwtVerifier } from './verifier.ts'
 
@@ -24,7 +25,10 @@ export async function testRuleAgainstJwt(
   jwt: string,
   clock: Clock,
 ): Promise<LoginExplanation> {
-  const time = clock.wall()
-  const verifier = new JwtVerifier({ time, realTime: async () => ({ earliest: time, latest: time }) }, clock)
+  const time = asWallTime(clock.wall())
+  const verifier = new JwtVerifier(
+    { clusterTime: () => time, realTime: async () => ({ earliest: time, latest: time }) },
+    clock,
+  )
   return explanationOf(await verifier.verify(jwt, rule, new IssuerKeys(rule.issuer, clock)))
 }

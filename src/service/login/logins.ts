@@ -6,6 +6,7 @@ import { withDeadline } from '../../node/model/waiters.ts'
 import type { LoginResult, WaitOptions } from '../../node/node-api.ts'
 import { type ErrorCode, type ErrorDetails, TrivetError } from '../../protocol/errors.ts'
 import { type LoginExplanation, loginLimits } from '../../protocol/login.ts'
+import { wallTimeOf } from '../../store/model/times.ts'
 import type { Admin } from '../admin.ts'
 import { type ServiceContext, ServicePart } from '../context.ts'
 import { type Permit, requireRole } from '../permit.ts'
@@ -48,7 +49,13 @@ type ActiveRule = {
 
 export class JwtLogins extends ServicePart {
   readonly #admin: Admin
-  readonly #verifier = new JwtVerifier(this.node, this.clock)
+  readonly #verifier = new JwtVerifier(
+    {
+      realTime: () => this.node.realTime(),
+      clusterTime: () => wallTimeOf(this.node.time, this.node.state.offsets),
+    },
+    this.clock,
+  )
   #rulesByName = new Map<string, ActiveRule>()
 
   constructor(context: ServiceContext, admin: Admin, rules: readonly LoginRule[]) {

@@ -3,6 +3,7 @@
 
 import type { AuditAction, AuditDetails, AuditEntry } from '../../protocol/audit.ts'
 import { featureVersions } from './features.ts'
+import type { LogTime } from './times.ts'
 
 /**
  * The permission that a token needs to add each action to the audit log. `writer` means a grant to write the
@@ -39,7 +40,7 @@ export type AuditCommand = { readonly type: 'audit'; readonly token: string; rea
  * An entry of the audit log. `time` is the log time. `id` is absent if the entry is not stored, because a
  * member still runs a version without the audit log.
  */
-export type AuditRecord = Omit<AuditEntry<number>, 'id'> & {
+export type AuditRecord = Omit<AuditEntry<LogTime>, 'id'> & {
   readonly id?: number
   /**
    * The part of the audit log that stores the entry. Each pool has its own size limit, so that the entries of

@@ -1,13 +1,14 @@
 // Defines the change of a key as watchers and the watch log receive it, and the position of a change among
 // all changes.
 
+import type { LogTime } from './times.ts'
 import type { TokenRow } from './tokens.ts'
 
 /** The record of a key after a `set`. */
 export type ChangedRecord = {
   readonly contentType: string
-  /** Milliseconds since the epoch; undefined if the record does not expire. */
-  readonly expires: number | undefined
+  /** Undefined if the record does not expire. */
+  readonly expires: LogTime | undefined
   /** The value that was set. Undefined if the reader did not ask for values. */
   readonly value: Uint8Array | undefined
 }
@@ -34,7 +35,7 @@ export type ChangeEvent = Change & {
   /** Whether this is the last change of its revision. */
   readonly last: boolean
   /** The log time of the change's entry. Undefined if an earlier version recorded the change. */
-  readonly time: number | undefined
+  readonly time: LogTime | undefined
   /**
    * The name of the token that made the change. Undefined for `expire`, and if an earlier version recorded
    * the change.

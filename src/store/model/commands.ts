@@ -7,6 +7,7 @@ import type { LeaseAction, LeaseExpiry } from './leases.ts'
 import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } from './scripts.ts'
 import type { SettingChanges } from './settings.ts'
 import type { AppChanges, StoreDefinition } from './stores.ts'
+import type { WallTime } from './times.ts'
 import type { Login, Principal, TokenDefinition } from './tokens.ts'
 
 /**
@@ -19,7 +20,7 @@ export type Ttl = number | 'none'
  * A fixed expiry time, in milliseconds since the epoch. It lets a record that is copied from elsewhere keep
  * its expiry.
  */
-export type FixedExpiry = { readonly until: number }
+export type FixedExpiry = { readonly until: WallTime }
 
 /** A condition on the current record of the key. A write happens only if all its conditions are met. */
 export type Condition =

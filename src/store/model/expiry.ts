@@ -2,6 +2,7 @@
 // member.
 
 import { supports } from './features.ts'
+import type { LogTime } from './times.ts'
 
 /**
  * Returns the log time up to which records and tokens count as expired. `version` is the highest version
@@ -15,14 +16,14 @@ export function expiryCutoff({
   logTime,
 }: {
   readonly version: number
-  readonly logTime: number
-}): number {
+  readonly logTime: LogTime
+}): LogTime {
   return supports(version, 'exactExpiry') ? logTime : 0
 }
 
 /**
  * Whether a record or a token has expired. Its row may still exist. `cutoff` is the result of `expiryCutoff`.
  */
-export function isExpired({ expires }: { readonly expires?: number | undefined }, cutoff: number): boolean {
+export function isExpired({ expires }: { readonly expires?: LogTime | undefined }, cutoff: LogTime): boolean {
   return expires !== undefined && expires <= cutoff
 }

@@ -1,5 +1,7 @@
 // The record of a key as readers see it, with or without its value.
 
+import type { LogTime } from './times.ts'
+
 /** The record of a key as readers see it. */
 export type Item = {
   readonly key: Uint8Array
@@ -10,8 +12,8 @@ export type Item = {
   readonly revision: number
   /** The revision that created the key. */
   readonly createdRevision: number
-  /** When the key expires, in milliseconds since the epoch; undefined if the key does not expire. */
-  readonly expires: number | undefined
+  /** When the key expires; undefined if the key does not expire. */
+  readonly expires: LogTime | undefined
   /** The key is attached to a lease, and has no `expires`. */
   readonly leased?: true | undefined
 }

@@ -1,5 +1,7 @@
 // The lease commands, their outcomes, and the status of a lease as readers see it (`safety.md`, rule 34).
 
+import type { LogTime } from './times.ts'
+
 /** The expiry of a key that is attached to a lease: the key exists until the lease ends. */
 export type LeaseExpiry = { readonly lease: string }
 
@@ -18,7 +20,7 @@ export type LeaseOutcome =
    * must get the id of the lease that the first attempt created.
    */
   | { readonly type: 'leaseGranted'; readonly lease: Uint8Array }
-  | { readonly type: 'leaseRenewed'; readonly expires: number }
+  | { readonly type: 'leaseRenewed'; readonly expires: LogTime }
   | { readonly type: 'leaseRevoked'; readonly revision: number; readonly deleted: number }
 
 export type LeaseRow = {
@@ -32,7 +34,7 @@ export type LeaseRow = {
   /** The lease's TTL, in milliseconds. */
   readonly ttl: number
   /** The log time at which the lease ends, unless it is renewed. */
-  readonly expires: number
+  readonly expires: LogTime
 }
 
 /** Selects leases in the order of their ids. */

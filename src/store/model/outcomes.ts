@@ -7,6 +7,7 @@ import type { PurgeOutcome } from './history.ts'
 import type { Item, ItemMetadata } from './items.ts'
 import { type LeaseOutcome, leaseLimitNames } from './leases.ts'
 import type { WriteSetOutcome } from './scripts.ts'
+import type { LogTime, WallTime } from './times.ts'
 
 /**
  * Names the limit that was reached, or the invalid part of the request. A refusal has it only if its error
@@ -59,7 +60,7 @@ export type OperationResult =
   | { readonly type: 'set'; readonly revision: number; readonly created: boolean; readonly changed: boolean }
   | { readonly type: 'deleted'; readonly deleted: boolean }
   | { readonly type: 'incremented'; readonly value: bigint }
-  | { readonly type: 'touched'; readonly expires?: number; readonly revision?: number }
+  | { readonly type: 'touched'; readonly expires?: LogTime; readonly revision?: number }
   | { readonly type: 'rangeDeleted'; readonly deleted: number }
   /**
    * Stands in for the result of a `get` or `head` in the response to a retried transaction, because the state
@@ -83,7 +84,7 @@ export type Outcome = (
    * `expires` is undefined if the key no longer expires. `revision` is set if the store's history records the
    * touch.
    */
-  | { readonly type: 'touched'; readonly expires?: number; readonly revision?: number }
+  | { readonly type: 'touched'; readonly expires?: LogTime; readonly revision?: number }
   | { readonly type: 'rangeDeleted'; readonly revision: number; readonly deleted: number }
   /**
    * `succeeded` is true if the branch `then` ran. `revision` is the revision of the writes, or the state's
@@ -102,11 +103,11 @@ export type Outcome = (
    * The previous secret stays valid until `expires`. If `expires` is undefined, the previous secret is
    * already invalid.
    */
-  | { readonly type: 'tokenRotated'; readonly expires?: number }
+  | { readonly type: 'tokenRotated'; readonly expires?: WallTime }
   /** `expires` is the token's new expiry time, or undefined if the token never expires. */
-  | { readonly type: 'tokenUpdated'; readonly expires?: number }
+  | { readonly type: 'tokenUpdated'; readonly expires?: WallTime }
   /** `expires` is the expiry time of the new secret. */
-  | { readonly type: 'loggedIn'; readonly expires: number }
+  | { readonly type: 'loggedIn'; readonly expires: WallTime }
   /** The whole backup is visible from now on. `revision` is the state's revision after the restore. */
   | { readonly type: 'restored'; readonly revision: number }
   /** An internal command or a step of a restore succeeded. It may have had nothing to do. */

@@ -5,6 +5,7 @@ import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from './item
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import type { Namespace } from './namespaces.ts'
 import type { AppStatus, StoreStatus } from './stores.ts'
+import type { WallOffsets } from './times.ts'
 import type { Token, TokenPage, TokenRow } from './tokens.ts'
 
 /** A query for a list of keys. All bounds compare bytes. */
@@ -98,6 +99,8 @@ export interface StateReader {
   readonly lastApplied: number
   /** The command version whose rules are in force. The cluster may already accept a higher version. */
   readonly versionInForce: number
+  /** Converts between log times and wall times. While the state is lost, these are its last offsets. */
+  readonly offsets: WallOffsets
   readonly clusterId: string
   /** The limit on a value that the cluster got at its bootstrap, in bytes; infinite while there is no state. */
   readonly maxValueBytes: number

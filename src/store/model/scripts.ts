@@ -2,6 +2,7 @@
 // (`safety.md`, rule 30).
 
 import { createHash, hash } from 'node:crypto'
+import type { LogTime } from './times.ts'
 
 /**
  * Asks the leader to evaluate a script, and to log the resulting `writeSet` under the id of this command. A
@@ -33,7 +34,7 @@ export type Expectation =
       readonly type: 'revision'
       readonly key: Uint8Array
       readonly revision: number
-      readonly expires: number | undefined
+      readonly expires: LogTime | undefined
     }
   /**
    * Expects a key to have this content. A script may read a value that an earlier script has written but that
@@ -45,7 +46,7 @@ export type Expectation =
       readonly size: number
       readonly fingerprint: Uint8Array
       readonly contentType: string
-      readonly expires: number | undefined
+      readonly expires: LogTime | undefined
     }
   /** Expects the set of keys that begin with the prefix `key`, identified by a digest. */
   | { readonly type: 'listing'; readonly key: Uint8Array; readonly digest: Uint8Array }
@@ -56,7 +57,7 @@ export type ScriptWrite =
       readonly key: Uint8Array
       readonly value: Uint8Array
       readonly contentType: string
-      readonly expires: number | undefined
+      readonly expires: LogTime | undefined
     }
   | { readonly type: 'delete'; readonly key: Uint8Array }
 

@@ -1,6 +1,6 @@
 // Reads and changes the list of secrets in a token's row (`safety.md`, rule 39).
 
-import { maxExpiryTime } from './bounds.ts'
+import { earlierExpiry, replaceExpiry, type TokenExpiry } from './token-expiry.ts'
 import type { ExpiringSecret, Token, TokenRow } from './tokens.ts'
 
 /**
@@ -9,7 +9,12 @@ import type { ExpiringSecret, Token, TokenRow } from './tokens.ts'
  */
 export function secretsOf(row: TokenRow): readonly Token[] {
   const token = withoutSecrets(row)
-  return [token, ...(row.secrets ?? []).map((secret): Token => ({ ...token, ...secret, replaced: true }))]
+  return [
+    token,
+    ...(row.secrets ?? []).map(
+      (secret): Token => ({ ...replaceExpiry(token, secret), hash: secret.hash, replaced: true }),
+    ),
+  ]
 }
 
 export function withoutSecrets(row: TokenRow): Token {
@@ -29,15 +34,14 @@ export function withSecrets(
   maxSecrets = Number.POSITIVE_INFINITY,
 ): TokenRow {
   const secrets = expiringSecrets
-    .map(({ hash, expires }) => ({ hash, expires: Math.min(expires, row.expires ?? maxExpiryTime) }))
+    .map((secret) => ({ hash: secret.hash, ...earlierExpiry(secret, row) }))
     .sort((left, right) => right.expires - left.expires)
     .slice(0, maxSecrets - 1)
   return { ...withoutSecrets(row), ...(secrets.length === 0 ? {} : { secrets }) }
 }
 
-/** Returns the row with a new expiry time, or without an expiry if `expires` is undefined. */
-export function withExpiry(token: TokenRow, expires: number | undefined): TokenRow {
-  if (expires !== undefined && token.secrets === undefined) return { ...token, expires }
-  const { expires: _, ...row } = token
-  return withSecrets({ ...row, ...(expires === undefined ? {} : { expires }) }, row.secrets ?? [])
+/** Returns the row with the expiry of `expiry`, which may be none. */
+export function withExpiry(token: TokenRow, expiry: TokenExpiry): TokenRow {
+  const row = replaceExpiry(token, expiry)
+  return token.secrets === undefined ? row : withSecrets(row, token.secrets)
 }

@@ -1,5 +1,6 @@
 // The types of tokens, with their principals, grants and secrets.
 
+import type { FiniteExpiry, TokenExpiry } from './token-expiry.ts'
 import type { UserQuota } from './user-quota.ts'
 
 /** The access that a service token has to one store. */
@@ -33,18 +34,16 @@ export type Principal =
 /** The user or bot whose keys an app's token opens. */
 export type TokenHolder = { readonly type: 'user' | 'bot'; readonly id: string }
 
-/** A token as the bearer of one of its secrets sees it. The secret itself is never stored. */
-export type Token = {
+/**
+ * A token as the bearer of one of its secrets sees it, with that secret's expiry. An `expire` command removes an
+ * expired secret some time later. The secret itself is never stored.
+ */
+export type Token = TokenExpiry & {
   /** The token's unique name. It is shown to people, and appears in logs. */
   readonly name: string
   /** SHA-256 of the secret, base64url without padding. */
   readonly hash: string
   readonly principal: Principal
-  /**
-   * When this secret expires, in milliseconds since the epoch. An `expire` command removes the secret some
-   * time later.
-   */
-  readonly expires?: number
   /** The name of the service token that created this token. Revoking the minter revokes this token too. */
   readonly mintedBy?: string
   /**
@@ -71,7 +70,7 @@ export type Token = {
   readonly quota?: UserQuota
 }
 
-export type ExpiringSecret = { readonly hash: string; readonly expires: number }
+export type ExpiringSecret = FiniteExpiry & { readonly hash: string }
 
 /**
  * A token with all its secrets, as LevelDB stores it. `hash` belongs to the main secret, which lasts as long

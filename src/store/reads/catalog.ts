@@ -9,11 +9,13 @@ import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
 import type { Namespace } from '../model/namespaces.ts'
 import type { ListBytes } from '../model/reads.ts'
 import type { AppStatus, StoreStatus } from '../model/stores.ts'
+import type { LogTime } from '../model/times.ts'
 import type { Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
 import { NearLimits } from '../tables/near-limits.ts'
 import type { SessionUsage } from '../tables/sessions.ts'
 import { statusOf } from '../tables/stores.ts'
+import type { ExpiringToken } from '../tables/tokens.ts'
 
 /** The approximate memory of one store in a listing, in bytes. */
 const estimatedBytesPerStore = 512
@@ -91,7 +93,7 @@ export class Catalog {
   }
 
   /** Returns up to `limit` tokens that expire next (`TokenTable.nextToExpire`). */
-  expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
+  expiringTokens(limit: number): readonly ExpiringToken[] {
     return this.#appliedState.tokens.nextToExpire(limit)
   }
 
@@ -127,7 +129,7 @@ export class Catalog {
     return { ...this.#appliedState.leases.totalUsage }
   }
 
-  audit(query: ResolvedAuditQuery): AuditPage<number> {
+  audit(query: ResolvedAuditQuery): AuditPage<LogTime> {
     return {
       ...this.#appliedState.audit.page(query),
       recording: supports(this.#appliedState.commandVersion, 'audit'),

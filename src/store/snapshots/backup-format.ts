@@ -21,6 +21,8 @@ import { runToCompletion, TimeSlice } from '../../runtime/yielding.ts'
 import { RowSum } from '../engine/digest.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { StoreDefinition } from '../model/stores.ts'
+import { asWallTime, type WallTime } from '../model/times.ts'
+import type { TokenExpiry } from '../model/token-expiry.ts'
 import type { Principal, Token, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, pickQuota } from '../model/user-quota.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
@@ -37,20 +39,23 @@ export const chunkBytes = 1024 * 1024
  */
 const itemsPerStep = 64
 
-/** Everything in a backup except its keys. */
+/** One secret of a token in a backup. */
+export type BackupToken = Omit<Token, keyof TokenExpiry> & { readonly expires?: WallTime }
+
+/** Everything in a backup except its keys. A backup has only wall times, because its next cluster has other log times. */
 export type BackupHeader = {
   /** The name and the id of the cluster. */
   readonly cluster: string
   readonly clusterId: string
   readonly revision: number
-  /** The log time of the last entry that the backup covers, in milliseconds since the epoch. */
-  readonly time: number
+  /** The time of the last entry that the backup covers. */
+  readonly time: WallTime
   /**
    * The definitions and sizes of all stores. The list includes the private stores of apps, which are named
    * `app:<id>`.
    */
   readonly stores: readonly (StoreDefinition & { readonly keys: number; readonly bytes: number })[]
-  readonly tokens: readonly Token[]
+  readonly tokens: readonly BackupToken[]
 }
 
 export function hashOfHeader(header: Uint8Array): RowHash {
@@ -136,7 +141,7 @@ function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
  * Encodes a backup's tokens in parts of about `partBytes` each, so that a restore can write them to the log
  * in several entries. `decodeTokens` reads one part.
  */
-export function* encodeTokens(tokens: readonly Token[], partBytes: number): Generator<Buffer, void> {
+export function* encodeTokens(tokens: readonly BackupToken[], partBytes: number): Generator<Buffer, void> {
   let tokenTexts: string[] = []
   let partSize = 0
   for (const [index, token] of tokens.entries()) {
@@ -182,7 +187,7 @@ export function locationOfRow({ store, key }: Pick<BackupRow, 'store' | 'key'>):
  * are never all in memory as objects.
  */
 export type HeaderSource = Omit<BackupHeader, 'tokens'> & {
-  readonly tokens: Iterable<Token> | AsyncIterable<Token>
+  readonly tokens: Iterable<BackupToken> | AsyncIterable<BackupToken>
 }
 
 /** Yields the opening bytes and the header frame of a backup. Returns a digest that covers the header. */
@@ -299,14 +304,14 @@ export function* decodeHeaderInSlices(bytes: Uint8Array): Generator<void, Backup
     cluster,
     clusterId,
     revision,
-    time,
+    time: asWallTime(time),
     stores: yield* convertItemsInSteps(stores, readStore),
     tokens: yield* convertItemsInSteps(tokens, readToken),
   }
 }
 
 /** Decodes a part that `encodeTokens` has made. Throws like `decodeHeader`. */
-export function* decodeTokens(bytes: Uint8Array): Generator<void, readonly Token[]> {
+export function* decodeTokens(bytes: Uint8Array): Generator<void, readonly BackupToken[]> {
   const { tokens } = yield* parseHeader(bytes)
   if (!Array.isArray(tokens)) throw corruptBackupError('its header has no stores or tokens')
   return yield* convertItemsInSteps(tokens, readToken)
@@ -355,7 +360,7 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
   }
 }
 
-function readToken(from: unknown): Token {
+function readToken(from: unknown): BackupToken {
   const { name, hash, principal, expires, mintedBy, replaced } = fieldsOf(from, 'a token')
   if (!isText(name) || !isText(hash) || !/^[A-Za-z0-9_-]{43}$/.test(hash))
     throw corruptBackupError('a token is invalid')
@@ -365,7 +370,7 @@ function readToken(from: unknown): Token {
     name,
     hash,
     principal: readPrincipal(fieldsOf(principal, 'a principal')),
-    ...(expires === undefined ? {} : { expires }),
+    ...(expires === undefined ? {} : { expires: asWallTime(expires) }),
     ...(mintedBy === undefined ? {} : { mintedBy }),
     ...(replaced === true ? { replaced } : {}),
   }

@@ -10,6 +10,7 @@ import {
 import type { Row } from '../engine/overlay.ts'
 import { type AuditRecord, auditPageBytes } from '../model/audit.ts'
 import type { Limits } from '../model/limits.ts'
+import type { LogTime } from '../model/times.ts'
 import { encode, u48 } from '../rows/layout.ts'
 import { tables } from '../rows/row-keys.ts'
 import { sealJson, unsealJson } from '../rows/rows.ts'
@@ -81,9 +82,9 @@ export class AuditTable {
     return record
   }
 
-  page(query: ResolvedAuditQuery): Omit<AuditPage<number>, 'recording'> {
+  page(query: ResolvedAuditQuery): Omit<AuditPage<LogTime>, 'recording'> {
     const { limit = auditPageLimits.defaultEntries } = query
-    const entries: AuditEntry<number>[] = []
+    const entries: AuditEntry<LogTime>[] = []
     let pageBytes = 0
     for (const { record, bytes } of [...this.#entries].reverse()) {
       if (!matches(record, query)) continue

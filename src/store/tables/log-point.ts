@@ -5,7 +5,7 @@ import { struct, u32, u48 } from '../rows/layout.ts'
 
 /** A log point is unique, and is the same on all members. */
 export type LogPoint = {
-  /** The log time of the entry, in milliseconds since the epoch. It never goes back. */
+  /** The log time of the entry. It never goes back. */
   readonly time: number
   /** The index of the entry. */
   readonly index: number

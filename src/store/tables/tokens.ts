@@ -8,13 +8,14 @@ import { maxExpiryTime } from '../model/bounds.ts'
 import { isExpired } from '../model/expiry.ts'
 import { teamOf } from '../model/identity.ts'
 import { secretsOf, withoutSecrets, withSecrets } from '../model/secrets.ts'
+import { earlierExpiry, type FiniteExpiry, isExpiring } from '../model/token-expiry.ts'
 import type { ExpiringSecret, Principal, Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import { tokenKey } from '../rows/row-keys.ts'
 import { encodeToken } from '../rows/rows.ts'
 import { UsageCounter } from './shares.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 
-type ExpiringToken = TokenRow & { readonly expires: number }
+export type ExpiringToken = TokenRow & FiniteExpiry
 
 /**
  * A set of changes to tokens. It maps each old row to the row that replaces it, or to undefined if the row is
@@ -204,11 +205,11 @@ export class TokenTable {
   }
 
   /** Returns the tokens that expire next, among the tokens that no service token has minted. */
-  nextToExpire(limit: number): readonly { readonly name: string; readonly expires: number }[] {
-    const soonestExpiring: { name: string; expires: number }[] = []
-    for (const { name, expires } of this.#tokensWithoutMinterByExpiry.from(() => true)) {
+  nextToExpire(limit: number): readonly ExpiringToken[] {
+    const soonestExpiring: ExpiringToken[] = []
+    for (const token of this.#tokensWithoutMinterByExpiry.from(() => true)) {
       if (soonestExpiring.length === limit) break
-      soonestExpiring.push({ name, expires })
+      soonestExpiring.push(token)
     }
     return soonestExpiring
   }
@@ -247,7 +248,7 @@ export class TokenTable {
     if (firstRow === undefined || rows.length === 1) return firstRow && { token: firstRow, rows }
     const secrets = rows
       .slice(1, maxSecrets + 1)
-      .map(({ hash, expires = maxExpiryTime }) => ({ hash, expires }))
+      .map((row) => ({ hash: row.hash, ...earlierExpiry({ expires: maxExpiryTime }, row) }))
     return { token: withSecrets(firstRow, [...(firstRow.secrets ?? []), ...secrets], maxSecrets), rows }
   }
 
@@ -503,10 +504,6 @@ function compareTokens(left: Token, right: Token): number {
 
 function sortRankOfSecret({ replaced, expires }: Token): number {
   return replaced === true ? -(expires ?? 0) : -Number.MAX_VALUE
-}
-
-function isExpiring(token: Token): token is ExpiringToken {
-  return token.expires !== undefined
 }
 
 function countAdmin(admins: { all: number; permanent: number }, token: Token, sign: 1 | -1): void {

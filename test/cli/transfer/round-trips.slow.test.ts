@@ -9,6 +9,7 @@ import { run } from '../../../src/cli/program.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { maxExpiryTime } from '../../../src/store/model/bounds.ts'
 import type { Operation } from '../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
@@ -113,7 +114,7 @@ function drawSets(random: Random, store: string): Operation[] {
     const value = random.happens(0.5)
       ? Buffer.from(random.pick(texts))
       : Buffer.alloc(random.pick([1, 3, 3, 600, 3000, valueBytes]), pattern)
-    const ttl = random.happens(0.5) ? 'none' : { until: random.pick(expiries) }
+    const ttl = random.happens(0.5) ? 'none' : { until: asWallTime(random.pick(expiries)) }
     return { type: 'set', store, key, value, contentType: random.pick(contentTypes), ttl }
   })
 }

@@ -11,7 +11,7 @@ function setUp() {
   const logLines: string[] = []
   const logger = pino({}, { write: (line: string) => logLines.push(JSON.parse(line).msg) })
   const monitor = new ClockMonitor({
-    offsets: () => seen.offsets,
+    clockAheadMs: () => seen.offsets.clock,
     clock: { ...realClock, monotonic: () => seen.now },
     logger,
   })

@@ -31,6 +31,7 @@ const { bootstrappedAt } = bootstrapRecord
 class SingleReplica {
   readonly raft = { role: 'leader' }
   commandVersion = 3
+  isTimeEntryDue = false
   readonly proposed: InternalCommand[] = []
   readonly #machine: Machine
   time = bootstrappedAt

@@ -8,11 +8,12 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { AuditRecord } from '../../../src/store/model/audit.ts'
 import type { AppliedCommand } from '../../../src/store/model/outcomes.ts'
 
-function open(commandVersion = 7) {
+function open(commandVersion = 7, offset = 0) {
   const lines: Record<string, unknown>[] = []
   const log = new AuditLog({
     node: {
       commandVersion,
+      state: { offsets: { offset, earlier: [] } },
       execute: () => Promise.reject(new TrivetError('no-leader', 'No leader is known')),
     },
     read: () => ({ entries: [], recording: true }),

@@ -6,6 +6,7 @@ import { ForwardedCommands } from '../../../src/node/writes/forwarded-commands.t
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { maxCommandBytes, maxTtlMs } from '../../../src/store/model/bounds.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import {
   bootstrapRecord,
@@ -35,7 +36,11 @@ function otherwise(...operations: readonly Operation[]): Command {
 const invalid: readonly Command[] = [
   longLived,
   farAhead,
-  ...[-1, 0.5, Number.NaN, { until: 0 }, { until: 2 ** 60 }].map((ttl) => ({ ...write, ...alone, ttl })),
+  ...[-1, 0.5, Number.NaN, { until: asWallTime(0) }, { until: asWallTime(2 ** 60) }].map((ttl) => ({
+    ...write,
+    ...alone,
+    ttl,
+  })),
   { type: 'increment', ...target, ...alone, delta: 2n ** 63n },
   otherwise({ type: 'touch', ...target, ttl: maxTtlMs + 1 }),
   { type: 'createStore', token, definition: { name: 'a', maxValueBytes: -1 } },
@@ -109,7 +114,7 @@ it('applies commands with out-of-range numbers, which crashed older releases, an
 it('refuses a command with an invalid expiry time that an older release has logged, and applies the next command', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory())
-  const malformed = [0.5, 2 ** 60].map((until) => otherwise({ ...write, ttl: { until } }))
+  const malformed = [0.5, 2 ** 60].map(asWallTime).map((until) => otherwise({ ...write, ttl: { until } }))
   expect(await machine.run(...malformed, set('a', 'v'))).toMatchObject([
     { type: 'refused' },
     { type: 'refused' },

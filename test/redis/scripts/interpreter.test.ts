@@ -6,6 +6,7 @@ import { commandOf } from '../../../src/redis/commands/table.ts'
 import { decodeReplies, encodeScript } from '../../../src/redis/scripts/format.ts'
 import { createInterpreter } from '../../../src/redis/scripts/interpreter.ts'
 import type { KeyState, ScriptBatch } from '../../../src/service/scripts/types.ts'
+import { noOffsets } from '../../../src/store/model/times.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -30,6 +31,7 @@ async function append(commandMs: number) {
     keyStates: new Map<string, KeyState | undefined>([['key', undefined]]),
     keysByPrefix: new Map(),
     now: 0,
+    offsets: noOffsets,
     limits: { keyBytes: 100, valueBytes: count },
     bytesLeftForOutput: Number.POSITIVE_INFINITY,
   }

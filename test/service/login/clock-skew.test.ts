@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import { systemClock } from '../../../src/runtime/clock.ts'
 import { IssuerKeys } from '../../../src/service/login/issuer-keys.ts'
 import { JwtVerifier } from '../../../src/service/login/verifier.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { inSeconds, keysPath, TestIssuer } from '../../support/jwt-issuer.ts'
 
 /**
@@ -18,7 +19,7 @@ type Clocks = {
 
 /** Returns the verification results for a valid JWT, an expired JWT, and a JWT that is not valid yet. */
 async function resultsAt({ voters, cluster, issuer: ahead }: Clocks): Promise<readonly string[]> {
-  const timeOf = (hours: number): number => Date.now() + hours * 3_600_000
+  const timeOf = (hours: number) => asWallTime(Date.now() + hours * 3_600_000)
   using issuer = await TestIssuer.start()
   issuer.handlers = {
     [keysPath]: (_, response) => {
@@ -29,7 +30,7 @@ async function resultsAt({ voters, cluster, issuer: ahead }: Clocks): Promise<re
   }
   const range = voters && { earliest: timeOf(voters[0]), latest: timeOf(voters[1]) }
   const clock = systemClock()
-  const verifier = new JwtVerifier({ time: timeOf(cluster), realTime: async () => range }, clock)
+  const verifier = new JwtVerifier({ clusterTime: () => timeOf(cluster), realTime: async () => range }, clock)
   const rule = issuer.rule('web')
   const keys = new IssuerKeys(rule.issuer, clock)
   return await Promise.all(

@@ -14,6 +14,7 @@ import {
 } from '../../../src/sdk/index.ts'
 import { createService } from '../../../src/service/service.ts'
 import { compareKeys, executeRewrites, planKeyRewrite } from '../../../src/service/undo/rewriter.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { encodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { hashOf } from '../../support/fake-node.ts'
@@ -382,7 +383,10 @@ function framesOf(entries: readonly (readonly [string, string | Buffer, Partial<
   }
   const saved = [{ name: store.name, keys: entries.length, bytes: 0 }]
   return Array.fromAsync(
-    encodeBackup({ cluster: 'c', clusterId: 'c', revision: 1, time: 1, stores: saved, tokens: [] }, rows()),
+    encodeBackup(
+      { cluster: 'c', clusterId: 'c', revision: 1, time: asWallTime(1), stores: saved, tokens: [] },
+      rows(),
+    ),
   )
 }
 

@@ -3,8 +3,9 @@ import * as fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { describe, expect, it } from 'vitest'
 import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../src/store/commands/commands.ts'
-import { decodeEntryData, encodeEntryData } from '../../../src/store/commands/entry-data.ts'
+import { decodeEntryData, EntryReader, encodeEntryData } from '../../../src/store/commands/entry-data.ts'
 import type { Command, CommandBatch } from '../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 
 const bytes = fc.uint8Array({ maxLength: 300 }).map((array) => Buffer.from(array))
 const revision = fc.integer({ min: 0, max: 2 ** 48 - 1 })
@@ -45,7 +46,12 @@ const operation = fc.oneof(
   fc.record({ type: fc.constantFrom('get' as const, 'head' as const, 'exists' as const), ...place }),
   fc.record({ type: fc.constant('set' as const), ...place, ...content }),
   fc.record({ type: fc.constant('set' as const), ...place, ...content, ttl }),
-  fc.record({ type: fc.constant('set' as const), ...place, ...content, ttl: fc.record({ until: fc.nat() }) }),
+  fc.record({
+    type: fc.constant('set' as const),
+    ...place,
+    ...content,
+    ttl: fc.record({ until: fc.nat().map(asWallTime) }),
+  }),
   fc.record({ type: fc.constant('delete' as const), ...place }),
   fc.record({ type: fc.constant('increment' as const), ...place, delta }),
   fc.record({ type: fc.constant('increment' as const), ...place, delta, ttl }),
@@ -98,7 +104,7 @@ function commandOfVersion3<Type extends Command['type'], Fields extends object>(
 
 const command: fc.Arbitrary<Command> = fc.oneof(
   fc.record({ ...setFields, ttl }),
-  fc.record({ ...setFields, ttl: fc.record({ until: count }) }),
+  fc.record({ ...setFields, ttl: fc.record({ until: count.map(asWallTime) }) }),
   fc.record({ ...setFields, ttl, requestId }),
   commandOfVersion3('increment', { ...common, delta }),
   commandOfVersion3('increment', { ...common, delta, ttl }),
@@ -250,8 +256,16 @@ describe('the payload of a Raft log entry', () => {
         expect(decodeEntryData(data)).toEqual({ time, batches: before })
         const checked = encodeEntryData(
           { time, batches: before },
-          { format: 2, position: { index: 7, term: 3 } },
+          {
+            format: 2,
+            position: { index: 7, term: 3 },
+            offsets: { offset: -time % 2 ** 47 || 1, maxOffset: 2 ** 47 - 1 },
+          },
         )
+        expect(new EntryReader(checked).offsets).toEqual({
+          offset: -time % 2 ** 47 || 1,
+          maxOffset: 2 ** 47 - 1,
+        })
         expect(decodeEntryData(checked)).toEqual({ time, batches: before })
       }),
     )

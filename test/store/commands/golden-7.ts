@@ -3,6 +3,7 @@
 
 import type { Command, KeyWrite, Operation, RestoreStep } from '../../../src/store/model/commands.ts'
 import { fingerprintOf, ListingDigest } from '../../../src/store/model/scripts.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { BackupDigest, encodeHeader } from '../../../src/store/snapshots/backup-format.ts'
 import {
   bootstrapRecord,
@@ -32,7 +33,7 @@ function restore(): Command[] {
     cluster: 'other',
     clusterId: 'f'.repeat(32),
     revision: 10,
-    time: 1,
+    time: asWallTime(1),
     stores: [
       {
         name: 'default',

@@ -9,6 +9,7 @@ import {
 } from '../../../src/store/commands/outcome-bytes.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import {
   bootstrapRecord,
   bytes,
@@ -26,7 +27,7 @@ const token = tokens.admin.hash
 const store = 'default'
 const at = (key: string) => ({ store, key: bytes(key) })
 const content = { value: bytes('007'), contentType: 'a/b' }
-const expiries = ['none', 5000, { until: 2 ** 41 }] as const
+const expiries = ['none', 5000, { until: asWallTime(2 ** 41) }] as const
 
 const writes = ['k', ''].flatMap((key) => [
   { type: 'touch', ...at(key), ttl: 1 } as const,

@@ -6,6 +6,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { BootstrapRecord } from '../../../src/store/model/bootstrap-record.ts'
 import type { Command, RestoreStep } from '../../../src/store/model/commands.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import { reassignCluster } from '../../../src/store/snapshots/reassign-cluster.ts'
@@ -14,7 +15,7 @@ import { hour, bootstrapRecord as released, token } from './fixtures.ts'
 
 const bootstrapRecord: BootstrapRecord = { ...released, commandVersion: 8 }
 const limits = { ...formatLimits, auditAccountBytes: 2000 }
-const from = { time: bootstrapRecord.bootstrappedAt - hour }
+const from = { time: asWallTime(bootstrapRecord.bootstrappedAt - hour) }
 
 /**
  * A state with one store that has had a history since its creation, and has had the keys `gone` and `kept`.

@@ -10,6 +10,7 @@ import type {
 } from '../../../src/store/model/history.ts'
 import type { ItemOrMetadata } from '../../../src/store/model/items.ts'
 import type { Namespace } from '../../../src/store/model/namespaces.ts'
+import { logTimeOf, wallTimeOf } from '../../../src/store/model/times.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { HistoryModel, PastChange, PastRecord } from '../reference/history.ts'
 import { text } from '../reference/records.ts'
@@ -42,20 +43,26 @@ export async function expectHistoryMatchesModel(state: StateMachine, model: Mode
     assert(since === begin || (since > begin && since <= past.trimmable), 'the reach')
     const kept = past.changes.filter(({ revision }) => revision > since)
     const fixture = { state, store, number, past, records, since, kept }
-    const earlier = { time: reach.time - 1 }
+    const { offsets } = state.clocks
+    // A wall time that the clocks have shown twice means the later moment, which lies in the history.
+    const isEarlier = logTimeOf(wallTimeOf(reach.time - 1, offsets), offsets) < reach.time
+    const earlier = { time: wallTimeOf(reach.time - 1, offsets) }
     const isAudited =
       state.catalog.audit({ action: 'store-create', store: definition.name }).entries.length > 0
     const isComplete = since === 0 || (since === past.createdAt && isAudited)
-    if (isComplete && earlier.time < model.time) await compareAt(fixture, earlier, true)
-    for (const at of [{ revision: since - 1 }, ...(isComplete ? [] : [earlier])])
+    if (isComplete && isEarlier && reach.time - 1 < model.time) await compareAt(fixture, earlier, true)
+    for (const at of [{ revision: since - 1 }, ...(isComplete || !isEarlier ? [] : [earlier])])
       await assert.rejects(state.reads.readHistory({ type: 'get', store, at, keys: [] }), {
         code: 'compacted',
         revision: since,
       })
     for (let revision = since; revision <= model.revision; revision += step)
       await compareAt(fixture, { revision }, revision % 2 === 0)
-    for (const time of new Set(kept.flatMap(({ time }) => [time - 1, time])))
-      if (time >= reach.time && time < model.time) await compareAt(fixture, { time }, time % 2 === 0)
+    for (const time of new Set(kept.flatMap(({ time }) => [time - 1, time]))) {
+      const at = { time: wallTimeOf(time, offsets) }
+      if (time >= reach.time && logTimeOf(at.time, offsets) < model.time)
+        await compareAt(fixture, at, time % 2 === 0)
+    }
     const middle = kept[kept.length >> 1]
     await compareChanges(fixture, {})
     await compareChanges(fixture, {
@@ -90,7 +97,9 @@ async function compareAt(
   at: HistoryPoint,
   reverse: boolean,
 ): Promise<void> {
-  const expected = new Map(past.at(at, records))
+  const expected = new Map(
+    past.at('time' in at ? { time: logTimeOf(at.time, state.clocks.offsets) } : at, records),
+  )
   const listed: ItemOrMetadata[] = []
   const limit = 2 + (expected.size >> 2)
   for (let more = true; more;) {

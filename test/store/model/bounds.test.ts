@@ -18,6 +18,7 @@ import {
   maxValueBytes,
 } from '../../../src/store/model/bounds.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { encodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 
@@ -87,7 +88,7 @@ describe('the largest value that can be configured', () => {
   it('fits the largest value into a LevelDB row, a backup row and an export line', async () => {
     const record = { revision: 2 ** 47, createdRevision: 1, expires: 2 ** 47, contentType, value: sample }
     expect(encodeRecord(key, record).length + extraValueBytes).toBeLessThanOrEqual(maxRowBytes)
-    const header = { cluster: 'c', clusterId: 'c', revision: 1, time: 1, stores: [], tokens: [] }
+    const header = { cluster: 'c', clusterId: 'c', revision: 1, time: asWallTime(1), stores: [], tokens: [] }
     let frame = 0
     for await (const bytes of encodeBackup(header, rowsOf({ ...record, store: 0, key }))) {
       frame = Math.max(frame, bytes.length)

@@ -12,6 +12,7 @@ import type {
   Ttl,
 } from '../../../src/store/model/commands.ts'
 import { type Expectation, ListingDigest, type ScriptWrite } from '../../../src/store/model/scripts.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import type { Principal, TokenDefinition } from '../../../src/store/model/tokens.ts'
 import {
   batch,
@@ -80,7 +81,9 @@ const rarely = <Common, Rare>(common: fc.Arbitrary<Common>, rare: fc.Arbitrary<R
   fc.oneof({ weight: 30, arbitrary: common }, { weight: 1, arbitrary: rare })
 const expiry = rarely(
   ttl,
-  fc.constantFrom(1, 50, longTtlMs).map((ttlMs) => ({ until: bootstrapRecord.bootstrappedAt + ttlMs })),
+  fc
+    .constantFrom(1, 50, longTtlMs)
+    .map((ttlMs) => ({ until: asWallTime(bootstrapRecord.bootstrappedAt + ttlMs) })),
 )
 const maybeExpiry = fc.oneof(fc.constant({}), fc.record({ ttl: expiry }))
 const delta = fc.constantFrom(1n, -1n, 41n, 2n ** 63n - 1n, -(2n ** 63n))
@@ -400,7 +403,8 @@ export type Written = {
   readonly model: Model
 }
 
-export function write(plan: readonly PlannedEntry[]): Written {
+/** `offsets` has the offset of the wall time for each entry. An entry without one has format 1. */
+export function write(plan: readonly PlannedEntry[], offsets: readonly (number | undefined)[] = []): Written {
   const model = new Model()
   const answers: ReturnType<Model['applyBatch']>[] = []
   const entries = plan.map((planned, n): Entry => {
@@ -423,8 +427,9 @@ export function write(plan: readonly PlannedEntry[]): Written {
       )
     })
     model.time = Math.max(model.time, time)
+    model.offset = offsets[n] ?? model.offset
     answers.push(batches.flatMap((one) => model.applyBatch(one)))
-    return { ...entry(n + 1, batches, time), ...position }
+    return entry(n + 1, batches, time, { term: position.term, offset: offsets[n] })
   })
   return { entries, answers, model }
 }
@@ -437,7 +442,12 @@ function swept(what: Command | Sweep, model: Model, time: number): Command {
 
 export const log: fc.Arbitrary<Written> = fc
   .array(plannedEntry, { minLength: 1, maxLength: 14, size: 'max' })
-  .map(write)
+  .map((plan) => write(plan))
+
+/** The offsets of the wall time for a log's entries, which move in both directions from the third entry on. */
+export const movingOffsets = fc
+  .array(fc.constantFrom(0, 0, 15, -15, 50, longTtlMs, -longTtlMs), { minLength: 12, maxLength: 12 })
+  .map((offsets) => [undefined, undefined, ...offsets])
 
 const byAdmin = { token: tokens.admin.hash } as const
 const historyChanges = fc.record({
@@ -493,12 +503,15 @@ const historyCommand: fc.Arbitrary<Command> = fc.oneof(
 
 /** Logs in which stores get a history after their first entry. */
 export const historyLog: fc.Arbitrary<Written> = fc
-  .array(fc.tuple(plannedEntry, fc.array(historyCommand, { maxLength: 4, size: 'max' })), {
-    minLength: 4,
-    maxLength: 10,
-    size: 'max',
-  })
-  .map((plan) => {
+  .tuple(
+    fc.array(fc.tuple(plannedEntry, fc.array(historyCommand, { maxLength: 4, size: 'max' })), {
+      minLength: 4,
+      maxLength: 10,
+      size: 'max',
+    }),
+    movingOffsets,
+  )
+  .map(([plan, offsets]) => {
     const enable = bootstrapRecord.stores.map(
       ({ name }): Command => ({ type: 'updateStore', ...byAdmin, name, changes: { history: longTtlMs } }),
     )
@@ -509,5 +522,6 @@ export const historyLog: fc.Arbitrary<Written> = fc
         const own = { commands, peer: 'history', incarnation: 1, acked: 0, understood: 7 }
         return { type: 'commands', timeOffset: timeOffset + 20 * n, batches: batches.toSpliced(1, 0, own) }
       }),
+      offsets,
     )
   })

@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import type { Command, Ttl } from '../../../src/store/model/commands.ts'
 import type { Grant, Principal } from '../../../src/store/model/tokens.ts'
 import { set, tokens, underKey } from '../../support/state-fixtures.ts'
-import { type Written, write } from './logs.ts'
+import { movingOffsets, type Written, write } from './logs.ts'
 
 const names = ['root', 'middle', 'leaf', 'ann', 'bob'] as const
 const hashOf = (name: string, n: number) => `${name}-${n}`.padEnd(43, '_')
@@ -114,13 +114,15 @@ export const tokenLog: fc.Arbitrary<Written> = fc
       maxLength: 10,
       size: 'max',
     }),
+    movingOffsets,
   )
-  .map(([before, after]) =>
+  .map(([before, after, offsets]) =>
     write(
       [opening, before, ...after].map((list, at) => {
         const commands = list.map((one, n) => [10 * at + n + 1, one] as const)
         const batches = [{ commands, peer: 'peer-1', incarnation: 1, acked: 0, understood: at < 2 ? 8 : 9 }]
         return { type: 'commands', timeOffset: 15 * at, batches }
       }),
+      offsets,
     ),
   )

@@ -3,11 +3,13 @@
 import type { AdminCommand } from '../../../src/store/model/commands.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
 import type { StoreDefinition } from '../../../src/store/model/stores.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { identityOf, isCoveredBy } from './access.ts'
 import { excessOf, type Refused, refuseSecret } from './limits.ts'
 import { appStore, type ModelStore, storeNamed } from './records.ts'
 import type { Model } from './state.ts'
+import { endAfter, endOf, isLater, withEnd } from './token-ends.ts'
 import { changeToken, expireLogins, logIn } from './tokens.ts'
 
 const maxExpiryTime = 2 ** 48 - 2
@@ -63,26 +65,21 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
     }
     case 'mintToken': {
       const { name, hash, principal, ttl } = command.minted
-      const requestedExpiry = ttl === undefined ? undefined : model.time + ttl
-      const minterExpiry = isAdmin ? undefined : (current(token.name) ?? token).expires
+      const minterEnd = isAdmin ? endAfter(model) : endOf(current(token.name) ?? token)
+      const end = ttl === undefined ? minterEnd : endAfter(model, ttl)
       if (!isAdmin) {
         const refuseBeyondMinter = (field: string) =>
           refused('access-denied', model.version >= 9 ? { field } : {})
         if (!mayMint || principal.type !== 'component') return refuseBeyondMinter('grants')
         if (!principal.grants.every((grant) => isCoveredBy(grant, token.principal)))
           return refuseBeyondMinter('grants')
-        if (requestedExpiry !== undefined && minterExpiry !== undefined && requestedExpiry > minterExpiry)
-          return refuseBeyondMinter('ttl')
+        if (isLater(end, minterEnd)) return refuseBeyondMinter('ttl')
       }
       if (model.tokens.some((one) => one.name === name || one.hash === hash)) return refused('token-exists')
       const hasIdentity = model.version >= 8
       if (hasIdentity && model.tokens.some((one) => one.mintedBy === name)) return refused('token-exists')
-      const expires = requestedExpiry ?? minterExpiry
       const added: Token = {
-        name,
-        hash,
-        principal,
-        ...(expires === undefined ? {} : { expires }),
+        ...withEnd({ name, hash, principal }, end),
         ...(isAdmin ? {} : { mintedBy: token.name }),
         ...(hasIdentity ? { identity: `${name}\n${model.revision + 1}` } : {}),
         ...(hasIdentity && !isAdmin ? { team: token.team ?? token.mintedBy ?? identityOf(token) } : {}),
@@ -143,7 +140,10 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       if (overlapEnd !== undefined) model.tokens.push({ ...found, expires: overlapEnd, replaced: true })
       model.tokens.push({ ...found, hash })
       model.revision += 1
-      return { type: 'tokenRotated', ...(overlapEnd === undefined ? {} : { expires: overlapEnd }) }
+      return {
+        type: 'tokenRotated',
+        ...(overlapEnd === undefined ? {} : { expires: asWallTime(overlapEnd) }),
+      }
     }
     case 'removeApp': {
       if (!isAdmin) return refused('access-denied')

@@ -1,7 +1,6 @@
 // The reference model of a store's history: a list of all its changes. A past state is computed by replaying
 // that list.
 
-import type { HistoryPoint } from '../../../src/store/model/history.ts'
 import type { StoreDefinition } from '../../../src/store/model/stores.ts'
 
 export type PastRecord = {
@@ -20,6 +19,9 @@ export type PastChange = {
   readonly before: PastRecord | undefined
   readonly after: PastRecord | undefined
 }
+
+/** A revision, or a log time. */
+export type LogPoint = { readonly revision: number } | { readonly time: number }
 
 export class HistoryModel {
   readonly changes: PastChange[] = []
@@ -53,7 +55,7 @@ export class HistoryModel {
    * Returns the keys that existed at a point, in order, including purged keys. Each version has the last
    * expiry that it was given, which may only be known from the current record in `present`.
    */
-  at(point: HistoryPoint, present: ReadonlyMap<string, PastRecord>): (readonly [string, PastRecord])[] {
+  at(point: LogPoint, present: ReadonlyMap<string, PastRecord>): (readonly [string, PastRecord])[] {
     const records = new Map<string, PastRecord>()
     let time =
       'time' in point

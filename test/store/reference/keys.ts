@@ -228,7 +228,7 @@ function put(model: Model, records: Map<string, ModelRecord>, key: string, recor
 }
 
 function expiryOf(model: Model, ttl: Ttl | FixedExpiry | LeaseExpiry | undefined): number | undefined {
-  if (typeof ttl === 'object') return 'until' in ttl ? ttl.until : undefined
+  if (typeof ttl === 'object') return 'until' in ttl ? ttl.until - model.offset : undefined
   return typeof ttl === 'number' ? model.time + ttl : undefined
 }
 

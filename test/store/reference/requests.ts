@@ -12,6 +12,7 @@ import { decideLease } from './leases.ts'
 import { type Ownership, ownershipOf, refuseKey, refuseSession, refuseWrite, type Sender } from './limits.ts'
 import { appStore, copyRecords, findStore, isExpired, recordChanges, storeNamed, text } from './records.ts'
 import type { Model } from './state.ts'
+import { isPastWallExpiry } from './token-ends.ts'
 import { transact } from './transactions.ts'
 import { applyWriteSet } from './write-set.ts'
 
@@ -48,7 +49,8 @@ export function execute(model: Model, command: Command): Outcome {
   if (command.type === 'collect') return collect(model, command.store)
   assert(command.type !== 'restore', 'The model has no restore. Tests compare a restore with its backup')
   const token = model.tokens.find(({ hash }) => hash === command.token)
-  if (token === undefined || isExpired(model, token)) return { type: 'refused', code: 'unauthenticated' }
+  if (token === undefined || isExpired(model, token) || isPastWallExpiry(model, token))
+    return { type: 'refused', code: 'unauthenticated' }
   model.author = token.name
   if (command.type === 'purgeHistory') {
     if (token.principal.type !== 'admin') return { type: 'refused', code: 'access-denied' }

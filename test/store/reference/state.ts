@@ -26,6 +26,8 @@ type InitialState = Pick<
 export class Model {
   revision = 0
   #time: number
+  /** How far the wall time is ahead of `time`. Set it with each entry that has offsets. */
+  offset = 0
   readonly leases = new Map<string, Ownership & { readonly ttl: number; expires: number }>()
   /**
    * The command version whose rules apply. From version 4 on, a record is absent as soon as its expiry is

@@ -8,16 +8,13 @@ import type { Grant, Principal, Token } from '../../../src/store/model/tokens.ts
 import { identityOf, isCoveredBy } from './access.ts'
 import { type Refused, refuseGrowth, refuseSubject } from './limits.ts'
 import type { Model } from './state.ts'
+import { type End, earlier, endAfter, endOf, isLater, shownEnd, withEnd } from './token-ends.ts'
 
 const neverExpires = Number.POSITIVE_INFINITY
 
 const refused = (code: Refused['code'], more = {}): Outcome => ({ type: 'refused', code, ...more })
 const canMint = (one: Principal) => one.type === 'admin' || (one.type === 'component' && one.mint === true)
 const grantsOf = (one: Principal) => (one.type === 'component' ? one.grants : [])
-
-function withExpiryAt({ expires: _, ...token }: Token, expires: number): Token {
-  return expires === neverExpires ? token : { ...token, expires }
-}
 
 function current(model: Model, name: string | undefined): Token | undefined {
   return model.tokens.find((one) => one.name === name && one.replaced === undefined)
@@ -50,22 +47,12 @@ function narrowed(own: Principal, minter: Principal): Principal {
   return { type: 'component', grants, ...(canMint(own) && canMint(minter) ? { mint: true } : {}) }
 }
 
-function setPermissions(model: Model, name: string, principal: Principal, expires: number): void {
+function setPermissions(model: Model, name: string, principal: Principal, end: End): void {
   model.tokens = model.tokens.map((one) =>
-    one.name === name
-      ? withExpiryAt(
-          { ...one, principal },
-          one.replaced ? Math.min(one.expires ?? neverExpires, expires) : expires,
-        )
-      : one,
+    one.name === name ? withEnd({ ...one, principal }, one.replaced ? earlier(endOf(one), end) : end) : one,
   )
   for (const minted of model.tokens.filter((one) => one.mintedBy === name && !one.replaced))
-    setPermissions(
-      model,
-      minted.name,
-      narrowed(minted.principal, principal),
-      Math.min(minted.expires ?? neverExpires, expires),
-    )
+    setPermissions(model, minted.name, narrowed(minted.principal, principal), earlier(endOf(minted), end))
 }
 
 /** Decides an update or rotation. The caller has checked that the sender may change this token. */
@@ -81,22 +68,21 @@ export function changeToken(
   const wanted = command.type === 'updateToken' ? command.principal : undefined
   if (wanted !== undefined && [wanted.type, found.principal.type].includes('app'))
     return refused('invalid-request', { field: 'grants' })
-  const expires =
-    ttl === undefined ? (found.expires ?? neverExpires) : ttl === 'none' ? neverExpires : model.time + ttl
+  const end = ttl === undefined ? endOf(found) : endAfter(model, ttl)
   const minters = [
     current(model, found.mintedBy),
     sender.principal.type === 'admin' ? undefined : (current(model, sender.name) ?? sender),
   ]
   for (const minter of minters.filter((one) => one !== undefined)) {
     if (wanted && !isWithin(wanted, minter.principal)) return refused('access-denied', { field: 'grants' })
-    if (ttl && expires > (minter.expires ?? neverExpires)) return refused('access-denied', { field: 'ttl' })
+    if (ttl && isLater(end, endOf(minter))) return refused('access-denied', { field: 'ttl' })
   }
   const principal = wanted ?? found.principal
   if (found.principal.type === 'admin') {
     const others = model.tokens.filter(
       (one) => one.principal.type === 'admin' && !one.replaced && one !== found,
     )
-    const all = principal.type === 'admin' ? [...others, withExpiryAt(found, expires)] : others
+    const all = principal.type === 'admin' ? [...others, withEnd(found, end)] : others
     const hasLasting = all.some((one) => one.expires === undefined)
     if (all.length === 0 || (found.expires === undefined && !hasLasting)) return refused('access-denied')
   }
@@ -109,15 +95,18 @@ export function changeToken(
       refuseGrowth(found, model.tokens, percent, tableOf(model, before)) ?? outcome,
     )
   }
-  if (wanted !== undefined || ttl !== undefined) setPermissions(model, name, principal, expires)
+  if (wanted !== undefined || ttl !== undefined) setPermissions(model, name, principal, end)
   if (command.type === 'updateToken')
-    return finishChange({ type: 'tokenUpdated', ...(expires === neverExpires ? {} : { expires }) })
-  const end = Math.min(model.time + command.overlap, expires)
+    return finishChange({
+      type: 'tokenUpdated',
+      ...(end.log === neverExpires ? {} : { expires: shownEnd(model, end) }),
+    })
+  const overlapEnd = earlier(endAfter(model, command.overlap), end)
   model.tokens = model.tokens.flatMap((one) => {
     if (one.name !== name) return [one]
-    const ends = Math.min(one.expires ?? neverExpires, end)
-    const earlier: Token[] = ends > model.time ? [{ ...one, expires: ends, replaced: true }] : []
-    return one.replaced ? earlier : [...earlier, { ...one, hash: command.hash }]
+    const ends = earlier(endOf(one), overlapEnd)
+    const replaced = ends.log > model.time ? [withEnd({ ...one, replaced: true }, ends)] : []
+    return one.replaced ? replaced : [...replaced, { ...one, hash: command.hash }]
   })
   const limit = model.limits.tokenSecrets
   if (model.tokens.filter((one) => one.name === name).length > limit)
@@ -126,7 +115,10 @@ export function changeToken(
       before,
       refused('quota-exceeded', { limit, field: 'secrets of a token' }),
     )
-  return finishChange({ type: 'tokenRotated', ...(command.overlap === 0 ? {} : { expires: end }) })
+  return finishChange({
+    type: 'tokenRotated',
+    ...(command.overlap === 0 ? {} : { expires: shownEnd(model, overlapEnd) }),
+  })
 }
 
 function tableOf({ limits, version }: Model, tokens: readonly Token[]) {
@@ -154,7 +146,7 @@ export function expireLogins(
   if (!isMinterOfRule(minter)) return refused('access-denied')
   model.tokens = model.tokens.map((one) =>
     one.login && one.mintedBy === minter.name && names.includes(one.name)
-      ? withExpiryAt(one, Math.min(one.expires ?? neverExpires, model.time + forget))
+      ? withEnd(one, earlier(endOf(one), endAfter(model, forget)))
       : one,
   )
   model.revision += 1
@@ -163,7 +155,7 @@ export function expireLogins(
 
 export function logIn(
   model: Model,
-  { name, hash, grants, ttl, forget = neverExpires, share }: CommandOf<'logIn'>,
+  { name, hash, grants, ttl, forget, share }: CommandOf<'logIn'>,
   minter: Token,
 ): Outcome {
   if (!isMinterOfRule(minter)) return refused('access-denied')
@@ -174,10 +166,7 @@ export function logIn(
     one.mintedBy === name ||
     (one.name === name && !(one.login && one.mintedBy === minter.name))
   if (model.tokens.some(isTaken)) return refused('token-exists')
-  const expires = Math.min(
-    model.time + forget,
-    (current(model, minter.name) ?? minter).expires ?? neverExpires,
-  )
+  const end = earlier(endAfter(model, forget), endOf(current(model, minter.name) ?? minter))
   const before = model.tokens
   const found = current(model, name)
   if (found === undefined || (found.expires ?? neverExpires) <= model.time) {
@@ -195,19 +184,23 @@ export function logIn(
     if (limitRefusal !== undefined) return limitRefusal
     model.tokens = [...model.tokens.filter((one) => one.name !== name), added]
   }
-  setPermissions(model, name, principal, expires)
+  setPermissions(model, name, principal, end)
   model.tokens = model.tokens.map((one) => {
     if (one.name !== name) return one
     const { share: _, ...token } = one
     return share === undefined ? token : { ...token, share }
   })
   const subject = current(model, name) as Token
-  const secret = { ...subject, hash, expires: Math.min(model.time + ttl, expires), replaced: true } as const
+  const secret = withEnd({ ...subject, hash, replaced: true }, earlier(endAfter(model, ttl), end))
   // The secrets are kept in reverse order of eviction, so the last secret in the list is dropped first.
-  const earlier = model.tokens.filter((one) => one.name === name && one.replaced)
-  const kept = [secret, ...earlier.slice(0, model.limits.tokenSecrets - 2)]
+  const older = model.tokens.filter((one) => one.name === name && one.replaced)
+  const kept = [secret, ...older.slice(0, model.limits.tokenSecrets - 2)]
   kept.sort((left, right) => (right.expires ?? neverExpires) - (left.expires ?? neverExpires))
-  model.tokens = [...model.tokens.filter((one) => !earlier.includes(one)), ...kept]
+  model.tokens = [...model.tokens.filter((one) => !older.includes(one)), ...kept]
   const limitRefusal = refuseGrowth(subject, model.tokens, 0, tableOf(model, before))
-  return commitUnlessRefused(model, before, limitRefusal ?? { type: 'loggedIn', expires: secret.expires })
+  return commitUnlessRefused(
+    model,
+    before,
+    limitRefusal ?? { type: 'loggedIn', expires: shownEnd(model, endOf(secret)) },
+  )
 }

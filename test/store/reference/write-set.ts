@@ -7,6 +7,7 @@ import {
   ListingDigest,
   type WriteSetCommand,
 } from '../../../src/store/model/scripts.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { mayAccess } from './access.ts'
 import { applyOperation, enforceQuotas, keysIn } from './keys.ts'
@@ -80,7 +81,10 @@ export function applyWriteSet(
           {
             ...one,
             store: name,
-            ttl: one.expires === undefined ? lasting(text(one.key)) : { until: one.expires },
+            ttl:
+              one.expires === undefined
+                ? lasting(text(one.key))
+                : { until: asWallTime(one.expires + model.offset) },
           },
           token,
           model.revision,

@@ -5,10 +5,11 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type BackupRow, decodeRows } from '../../../src/protocol/backup.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import type { Token } from '../../../src/store/model/tokens.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import {
   BackupDigest,
   type BackupHeader,
+  type BackupToken,
   chunkBytes,
   decodeBackup,
   decodeHeader,
@@ -18,9 +19,9 @@ import {
 } from '../../../src/store/snapshots/backup-format.ts'
 
 const hash = 'h'.repeat(43)
-const tokens: readonly Token[] = [
+const tokens: readonly BackupToken[] = [
   { name: 'admin', hash, principal: { type: 'admin' } },
-  { name: 'metrics', hash, principal: { type: 'monitor' }, expires: 7 },
+  { name: 'metrics', hash, principal: { type: 'monitor' }, expires: asWallTime(7) },
   {
     name: 'cart',
     hash,
@@ -39,7 +40,7 @@ const header: BackupHeader = {
   cluster: 'dev',
   clusterId: '0'.repeat(32),
   revision: 9,
-  time: 1_700_000_000_000,
+  time: asWallTime(1_700_000_000_000),
   stores: [
     { name: 'default', keys: 2, bytes: 30 },
     { name: 'carts', ttl: 1000, maxValueBytes: 64, keys: 0, bytes: 0 },
@@ -157,7 +158,7 @@ it.each([0, 1, 64, 65, 200])(
   (length) => {
     const tokens = Array.from(
       { length },
-      (_, n): Token => ({ name: `ä"${n}`, hash: 'h', principal: { type: 'admin' } }),
+      (_, n): BackupToken => ({ name: `ä"${n}`, hash: 'h', principal: { type: 'admin' } }),
     )
     expect(String(encodeHeader({ ...header, tokens }))).toBe(JSON.stringify({ ...header, tokens }))
   },

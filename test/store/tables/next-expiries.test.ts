@@ -2,6 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { rowName } from '../../../src/store/rows/record.ts'
 import { expiryRange, recordKey } from '../../../src/store/rows/row-keys.ts'
 import type { ExpiryRow } from '../../../src/store/rows/rows.ts'
@@ -65,7 +66,10 @@ it('the pages of expired records include the earliest one, and one that expires 
   const machine = await testStates.open(await openLevel(await testStates.directory()))
   const { garbage } = machine.state
   const until = bootstrapRecord.bootstrappedAt + 60_000
-  await machine.run(set('ann', '', { ttl: { until } }), set('bob', '', { ttl: { until: until + 1 } }))
+  await machine.run(
+    set('ann', '', { ttl: { until: asWallTime(until) } }),
+    set('bob', '', { ttl: { until: asWallTime(until + 1) } }),
+  )
   // The first search fills the memory, and the second finds the earliest expiry in it.
   await garbage.findExpiredItems(until, 10)
   await garbage.findExpiredItems(until, 10)

@@ -32,7 +32,7 @@ it('a leap of the uptime or of the wall clock expires nothing, but a suspension 
   await store.set('hour', '', { ttl: '1h' })
   expect(await keysAfter({ uptime: 720 * hours, wall: 0 })).toEqual(['day', 'hour'])
   expect(await keysAfter({ uptime: 0, wall: 0 })).toEqual(['day', 'hour'])
-  // In its first minute, a cluster follows clocks that are set forward. So the step goes back first.
+  expect(await keysAfter({ uptime: 0, wall: 720 * hours })).toEqual(['day', 'hour'])
   expect(await keysAfter({ uptime: 0, wall: -720 * hours })).toEqual(['day', 'hour'])
   expect(await keysAfter({ uptime: 0, wall: 0 })).toEqual(['day', 'hour'])
   expect(await keysAfter({ uptime: 0, wall: -8 * hours })).toEqual(['day', 'hour'])

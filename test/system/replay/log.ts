@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import type { Entry } from '../../../src/raft/types.ts'
 import type { ChangeEvent } from '../../../src/store/model/change.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
+import { supports } from '../../../src/store/model/features.ts'
 import type { AppliedCommand } from '../../../src/store/model/outcomes.ts'
 import { StateMachine } from '../../../src/store/state-machine.ts'
 import type { Random } from '../../../src/testing/simulator/random.ts'
@@ -77,7 +78,12 @@ export function encodeLog(entries: readonly PlannedEntry[], understood: LogPlan[
 }
 
 function encodeEntry({ time, acked, commands }: PlannedEntry, index: number, understood: number): Entry {
-  return entry(index, [batch(commands, { acked, understood })], time)
+  return entry(index, [batch(commands, { acked, understood })], time, { offset: offsetAt(index, understood) })
+}
+
+/** The offset of the wall time in an entry. It moves in both directions, by about the logs' short TTLs. */
+export function offsetAt(index: number, understood: number): number | undefined {
+  return supports(understood, 'entryFormat2') ? [0, 40, -25][Math.floor(index / 7) % 3] : undefined
 }
 
 export function seenEventOf(event: ChangeEvent): SeenEvent {

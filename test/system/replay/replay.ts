@@ -17,7 +17,7 @@ import { Model } from '../../store/reference/state.ts'
 import { batch, bootstrapRecord, del, memory } from '../../support/state-fixtures.ts'
 import { compare } from './comparison.ts'
 import { drawLimits, withCapacityForScenarios, withinModel, withRealLimit } from './limits.ts'
-import { encodeLog, entriesOfLog, type LogPlan, LogWriter, type RecordedLog } from './log.ts'
+import { encodeLog, entriesOfLog, type LogPlan, LogWriter, offsetAt, type RecordedLog } from './log.ts'
 import { type Cluster, Member } from './member.ts'
 import { checkRemoval } from './removal.ts'
 import { textOf } from './view.ts'
@@ -205,6 +205,7 @@ async function checkModel(
   for (const [at, { time, acked, commands }] of recorded.entries.entries()) {
     model.index = at + 1
     model.time = time
+    model.offset = offsetAt(at + 1, understood(at + 1)) ?? 0
     const answers = model.applyBatch(batch(commands, { acked, understood: understood(at + 1) }))
     expectSameOutcomes(recorded.observations[at + 1]?.applied ?? [], answers)
   }

@@ -7,6 +7,7 @@ import { isName } from '../../model/names.ts'
 import type { Namespace } from '../../model/namespaces.ts'
 import { findInvalidSetting, settingMaximums } from '../../model/settings.ts'
 import type { AppChanges, StoreDefinition } from '../../model/stores.ts'
+import type { LogTime, WallOffsets } from '../../model/times.ts'
 import type { Token } from '../../model/tokens.ts'
 import { type Decision, refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
@@ -19,8 +20,9 @@ export type AdminCommandState = Pick<
   readonly token: Token
   /** The revision that the command takes if it succeeds. */
   readonly revision: number
-  /** The log time of the entry, in milliseconds since the epoch. */
-  readonly time: number
+  /** The log time of the entry. */
+  readonly time: LogTime
+  readonly offsets: WallOffsets
 }
 
 /**

@@ -204,7 +204,7 @@ function asAdminHandler<C>(
   decide: (command: C, state: AdminCommandState) => AdminDecision | DecisionGenerator<AdminDecision>,
 ): (command: C, context: HandlerContext) => DecisionGenerator {
   return function* (command: C, { state, step, token }: HandlerContext): DecisionGenerator {
-    const { stores, tokens, clusterMaxValueBytes, limits, logTime: time } = state
+    const { stores, tokens, clusterMaxValueBytes, limits, logTime: time, offsets } = state
     // The state's command version rises only after a command is applied. So the first command of a new
     // version would be decided by the old rules, which may not know its fields. From the feature
     // `tokenSecrets` on, an admin command therefore uses its own version if that is higher.
@@ -222,6 +222,7 @@ function asAdminHandler<C>(
       commandVersion,
       revision,
       time,
+      offsets,
     })
     const {
       outcome,

@@ -3,7 +3,7 @@
 
 import { createHash } from 'node:crypto'
 import { visitInSteps } from '../../../runtime/yielding.ts'
-import { maxExpiryTime, maxTtlMs } from '../../model/bounds.ts'
+import { maxTtlMs } from '../../model/bounds.ts'
 import type { CommandOf, Ttl } from '../../model/commands.ts'
 import { isExpired } from '../../model/expiry.ts'
 import { supports } from '../../model/features.ts'
@@ -12,6 +12,13 @@ import { newIdentity, teamOf } from '../../model/identity.ts'
 import { isDisplayName, isHolderId, isName } from '../../model/names.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import { withExpiry, withSecrets } from '../../model/secrets.ts'
+import {
+  earlierExpiry,
+  expiresLaterThan,
+  expiryAfter,
+  refusedFrom,
+  type TokenExpiry,
+} from '../../model/token-expiry.ts'
 import type { Login, Principal, Token, TokenDefinition, TokenRow } from '../../model/tokens.ts'
 import {
   limitUsageOf,
@@ -31,16 +38,16 @@ export function mintToken(tokenDefinition: TokenDefinition, state: AdminCommandS
   const { name, hash, principal, ttl } = tokenDefinition
   const isAllowed = isAdmin(token) || (mayMint(token.principal) && isWithinMinter(principal, token.principal))
   if (!isAllowed) return exceedsMinterRefusal('grants', state)
-  const minterExpiry = isAdmin(token) ? undefined : expiryOfSender(state)
-  const expires = expiryAfter(ttl, state) ?? minterExpiry
-  if (expiresLaterThan(expires, minterExpiry)) return exceedsMinterRefusal('ttl', state)
+  const minterExpiry = isAdmin(token) ? {} : expiryOfSender(state)
+  const expiry = ttl === undefined ? minterExpiry : expiryAfter(ttl, state)
+  if (expiresLaterThan(expiry, minterExpiry)) return exceedsMinterRefusal('ttl', state)
   const isValid = isDisplayName(name) && tokenHashPattern.test(hash) && isValidPrincipal(principal)
   if (!isValid || !isValidTtl(ttl)) return refused('invalid-request')
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
   // Minted tokens refer to their minter by name. So the name of a former minter cannot be reused while its
   // minted tokens exist, because the new token would control them.
   if (supports(commandVersion, 'identities') && tokens.hasMintedTokens(name)) return refused('token-exists')
-  const newToken = withExpiry({ name, hash, principal, ...minterIdentityAndTeamOf(name, state) }, expires)
+  const newToken = withExpiry({ name, hash, principal, ...minterIdentityAndTeamOf(name, state) }, expiry)
   const limitRefusal = refuseNewSecret(newToken, isAdmin(newToken) ? 'admin' : 'mint', state)
   if (limitRefusal !== undefined) return { outcome: limitRefusal }
   const newAppId = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
@@ -87,12 +94,12 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminCommandState): Ad
     return refused('token-exists')
   const token = withExpiry(
     withLimitsOfLogin({ ...loginToken, principal }, command),
-    earlierExpiry(expiryAfter(forget, state), expiryOfSender(state)),
+    earlierExpiry(expiryOfTtl(forget, state), expiryOfSender(state)),
   )
-  const expires = Math.min(time + ttl, token.expires ?? maxExpiryTime)
+  const expiry = earlierExpiry(expiryAfter(ttl, state), token)
   // If the token has too many secrets, an earlier secret is dropped to make space for the new secret.
   const keptSecrets = withSecrets(token, token.secrets ?? [], limits.tokenSecrets - 1).secrets ?? []
-  const tokenWithNewSecret = withSecrets(token, [{ hash, expires }, ...keptSecrets])
+  const tokenWithNewSecret = withSecrets(token, [{ hash, ...expiry }, ...keptSecrets])
   const limitRefusal =
     (existingToken === undefined ? refuseNewSubject(tokenWithNewSecret, state) : undefined) ??
     refuseTokenGrowth(
@@ -107,7 +114,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminCommandState): Ad
     tokens.add(tokenWithNewSecret)
   }
   return {
-    outcome: { type: 'loggedIn', expires },
+    outcome: { type: 'loggedIn', expires: refusedFrom(expiry, state.offsets) },
     execute,
     endedAccess: { tokens: existingToken === undefined ? [] : [existingToken] },
   }
@@ -125,16 +132,16 @@ export function* expireLogins(
   const { token: minter, tokens } = state
   if (!mayMintLoginTokens(minter)) return refused('access-denied')
   if (!isValidTtl(forget)) return refused('invalid-request')
-  const expires = expiryAfter(forget, state)
+  const expiry = expiryAfter(forget, state)
   const changes: TokenChanges = new Map()
   yield* visitInSteps(names, (name) => {
     const existingToken = tokens.byName(name)
     if (
       existingToken?.login === true &&
       existingToken.mintedBy === minter.name &&
-      expiresLaterThan(existingToken.expires, expires)
+      expiresLaterThan(existingToken, expiry)
     )
-      changes.set(existingToken, withExpiry(existingToken, expires))
+      changes.set(existingToken, withExpiry(existingToken, earlierExpiry(expiry, existingToken)))
   })
   return decisionWithTokenChanges(changes, { type: 'tokenUpdated' }, state)
 }
@@ -191,15 +198,18 @@ export function* rotateToken(
   if (!supports(commandVersion, 'tokenSecrets'))
     return rotateWithSeparateSecretRow(existingToken, command, state)
   return yield* changeToken({ name, ttl }, state, (token) => {
-    const expires = Math.min(time + overlap, token.expires ?? maxExpiryTime)
-    const secrets = [{ hash: token.hash, expires }, ...(token.secrets ?? [])]
-      .map((secret) => ({ hash: secret.hash, expires: Math.min(secret.expires, expires) }))
+    const overlapEnd = earlierExpiry(expiryAfter(overlap, state), token)
+    const secrets = [token, ...(token.secrets ?? [])]
+      .map((secret) => ({ hash: secret.hash, ...earlierExpiry(overlapEnd, secret) }))
       .filter((secret) => !isExpired(secret, time))
     const limit = limits.tokenSecrets
     const outcome: Outcome =
       secrets.length >= limit
         ? { type: 'refused', code: 'quota-exceeded', limit, field: 'secrets of a token' }
-        : { type: 'tokenRotated', ...(overlap === 0 ? {} : { expires }) }
+        : {
+            type: 'tokenRotated',
+            ...(overlap === 0 ? {} : { expires: refusedFrom(overlapEnd, state.offsets) }),
+          }
     return { outcome, token: withSecrets({ ...token, hash }, secrets) }
   })
 }
@@ -210,7 +220,7 @@ export function* updateToken(
 ): Generator<void, AdminDecision> {
   if (!(yield* mayChangeToken(state, command.name))) return refused('access-denied')
   return yield* changeToken(command, state, (token) => {
-    const { expires } = token
+    const expires = refusedFrom(token, state.offsets)
     return { token, outcome: { type: 'tokenUpdated', ...(expires === undefined ? {} : { expires }) } }
   })
 }
@@ -236,8 +246,8 @@ function* changeToken(
   )
     return refused('not-found')
   const { principal = existingToken.token.principal, ttl } = update
-  const expires = ttl === undefined ? existingToken.token.expires : expiryAfter(ttl, state)
-  const updatedToken = withExpiry({ ...existingToken.token, principal }, expires)
+  const expiry = ttl === undefined ? existingToken.token : expiryOfTtl(ttl, state)
+  const updatedToken = withExpiry({ ...existingToken.token, principal }, expiry)
   const refusal = refuseUpdate(update, { before: existingToken.token, after: updatedToken }, state)
   if (refusal !== undefined) return refusal
   const { token, outcome } = finishUpdate(updatedToken)
@@ -310,8 +320,7 @@ function refuseUpdate(
     if (minter === undefined) continue
     if (principal !== undefined && !isWithinMinter(principal, minter.principal))
       return exceedsMinterRefusal('grants', state)
-    if (ttl !== undefined && expiresLaterThan(after.expires, minter.expires))
-      return exceedsMinterRefusal('ttl', state)
+    if (ttl !== undefined && expiresLaterThan(after, minter)) return exceedsMinterRefusal('ttl', state)
   }
   const weakensAdminAccess = !isAdmin(after) || (before.expires === undefined && after.expires !== undefined)
   return weakensAdminAccess && tokens.isLastAdmin(before) ? refused('access-denied') : undefined
@@ -331,10 +340,10 @@ export function createMinterRestrictor(minter: TokenRow): (token: TokenRow) => T
         ? lastNarrowedPrincipal.narrowed
         : undefined
     const principal = cachedPrincipal ?? narrowToMinter(token.principal, minter.principal)
-    if (principal === token.principal && !expiresLaterThan(token.expires, minter.expires)) return token
+    if (principal === token.principal && !expiresLaterThan(token, minter)) return token
     if (cachedPrincipal === undefined && principal !== token.principal)
       lastNarrowedPrincipal = { originalJson: JSON.stringify(token.principal), narrowed: principal }
-    return withExpiry({ ...token, principal }, earlierExpiry(token.expires, minter.expires))
+    return withExpiry({ ...token, principal }, earlierExpiry(token, minter))
   }
 }
 
@@ -395,24 +404,12 @@ function minterIdentityAndTeamOf(
  * Returns the expiry of the sender's token, which may be later than the expiry of the secret that the sender
  * used.
  */
-function expiryOfSender({ token, tokens }: AdminCommandState): number | undefined {
-  return (tokens.byName(token.name) ?? token).expires
+function expiryOfSender({ token, tokens }: AdminCommandState): TokenExpiry {
+  return tokens.byName(token.name) ?? token
 }
 
-function expiryAfter(ttl: Ttl | undefined, { time }: AdminCommandState): number | undefined {
-  return typeof ttl === 'number' ? Math.min(time + ttl, maxExpiryTime) : undefined
-}
-
-/**
- * Whether the time `expires` is later than the time `other`. Undefined means "never expires", here and in
- * `earlierExpiry`.
- */
-function expiresLaterThan(expires: number | undefined, other: number | undefined): boolean {
-  return other !== undefined && (expires === undefined || expires > other)
-}
-
-function earlierExpiry(expires: number | undefined, other: number | undefined): number | undefined {
-  return expiresLaterThan(expires, other) ? other : expires
+function expiryOfTtl(ttl: Ttl | undefined, state: AdminCommandState): TokenExpiry {
+  return typeof ttl === 'number' ? expiryAfter(ttl, state) : {}
 }
 
 function isValidTtl(ttl: Ttl | undefined): boolean {

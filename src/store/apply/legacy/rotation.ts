@@ -4,6 +4,7 @@
 import { maxExpiryTime } from '../../model/bounds.ts'
 import type { CommandOf } from '../../model/commands.ts'
 import { supports } from '../../model/features.ts'
+import { wallExpiryOf } from '../../model/times.ts'
 import type { TokenRow } from '../../model/tokens.ts'
 import { type AdminCommandState, type AdminDecision, isAdmin } from '../handlers/admin.ts'
 import { refuseNewSecret } from '../handlers/token-limits.ts'
@@ -32,7 +33,10 @@ export function rotateWithSeparateSecretRow(
     tokens.add({ ...existingToken, hash })
   }
   return {
-    outcome: { type: 'tokenRotated', ...(overlapEnd === undefined ? {} : { expires: overlapEnd }) },
+    outcome: {
+      type: 'tokenRotated',
+      ...(overlapEnd === undefined ? {} : { expires: wallExpiryOf(overlapEnd, state.offsets) }),
+    },
     execute,
     endedAccess: { tokens: [existingToken] },
   }

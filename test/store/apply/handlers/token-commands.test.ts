@@ -9,6 +9,8 @@ import { admissionWorkLimit } from '../../../../src/store/command-costs.ts'
 import type { Command } from '../../../../src/store/model/commands.ts'
 import { defaultThresholds, formatLimits, type Limits } from '../../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../../src/store/model/outcomes.ts'
+import { noOffsets } from '../../../../src/store/model/times.ts'
+import { expiryAt } from '../../../../src/store/model/token-expiry.ts'
 import type { Grant, Principal, TokenRow } from '../../../../src/store/model/tokens.ts'
 import { decodeBackup, decodeHeader } from '../../../../src/store/snapshots/backup-format.ts'
 import { StoreTable } from '../../../../src/store/tables/stores.ts'
@@ -140,6 +142,7 @@ describe('a token update', () => {
           commandVersion: 9,
           revision: 1,
           time: 0,
+          offsets: noOffsets,
         },
       ),
     ).outcome
@@ -171,6 +174,7 @@ describe('a token update', () => {
       commandVersion: 9,
       revision: 1,
       time: 0,
+      offsets: noOffsets,
     }
     runToCompletion(
       updateToken(
@@ -197,6 +201,7 @@ describe('a token update', () => {
         commandVersion: 9,
         revision: 1,
         time: 0,
+        offsets: noOffsets,
       }
       runToCompletion(
         updateToken(
@@ -249,6 +254,7 @@ describe('a token update', () => {
         commandVersion: 9,
         revision: 1,
         time: 1,
+        offsets: noOffsets,
       },
     )
     let step = deciding.next()
@@ -419,11 +425,15 @@ it("a backup and restore keeps a rotated token's old secret, but drops the token
     'web undefined',
   ])
 
+  const restored = backedUp.map(({ expires, ...token }) => ({
+    ...token,
+    ...(expires && expiryAt(expires, noOffsets)),
+  }))
   const present = new TokenTable([
     { name: 'bob', hash: 'b', principal: minter(''), login: true, mintedBy: 'web' },
   ])
   present.replaceContentWith(
-    runToCompletion(mergeTokens(backedUp, present, { commandVersion: 9, limits: formatLimits, revision: 5 })),
+    runToCompletion(mergeTokens(restored, present, { commandVersion: 9, limits: formatLimits, revision: 5 })),
   )
   expect([present.byName('web')?.secrets?.[0]?.hash, present.byName('bob')]).toEqual([
     secret('web'),

@@ -4,9 +4,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { AuditEntry } from '../../../../src/protocol/audit.ts'
 import type { Entry } from '../../../../src/raft/types.ts'
-import { decodeEntryData } from '../../../../src/store/commands/entry-data.ts'
+import { decodeEntryData, EntryReader } from '../../../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../../../src/store/model/features.ts'
-import type { HistoryPoint } from '../../../../src/store/model/history.ts'
 import type { Item, ItemOrMetadata } from '../../../../src/store/model/items.ts'
 import { formatLimits, type Limits } from '../../../../src/store/model/limits.ts'
 import type { StoreDefinition } from '../../../../src/store/model/stores.ts'
@@ -14,6 +13,7 @@ import type { Token } from '../../../../src/store/model/tokens.ts'
 import type { StateMachine } from '../../../../src/store/state-machine.ts'
 import type { Operation, Result } from '../../../../src/testing/linearizability/key-value.ts'
 import type { Call } from '../../../../src/testing/linearizability/model.ts'
+import type { LogPoint } from '../../../store/reference/history.ts'
 import { text } from '../../../store/reference/records.ts'
 import { Model } from '../../../store/reference/state.ts'
 
@@ -87,6 +87,7 @@ export class ModelOracle {
     const { time = 0, batches } = entry.type === 'commands' ? decodeEntryData(entry.data) : {}
     model.index = entry.index
     model.time = Math.max(model.time, time)
+    if (entry.type === 'commands') model.offset = new EntryReader(entry.data).offsets?.offset ?? model.offset
     if (batches !== undefined) {
       for (const batch of batches) model.applyBatch(batch)
       const invoked = this.#appended.get(`${entry.index}/${entry.term}`) ?? 0
@@ -121,7 +122,7 @@ export class ModelOracle {
    * Describes how a listing of the past differs from the model, or returns undefined. Purged values may still
    * be listed, because the node may not have applied the purge yet.
    */
-  differenceAt(at: HistoryPoint, items: readonly ItemOrMetadata[]): string | undefined {
+  differenceAt(at: LogPoint, items: readonly ItemOrMetadata[]): string | undefined {
     const past = this.#model.historyOf(1)
     const found = new Map(
       items.map(({ key, revision, value }) => [text(key), `${value && text(value)} of ${revision}`]),

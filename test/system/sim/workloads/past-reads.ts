@@ -4,6 +4,7 @@
 import { TrivetError } from '../../../../src/protocol/errors.ts'
 import type { Command } from '../../../../src/store/model/commands.ts'
 import type { HistoryPoint } from '../../../../src/store/model/history.ts'
+import { logTimeOf, wallTimeOf } from '../../../../src/store/model/times.ts'
 import { type Cluster, token } from '../cluster.ts'
 
 const store = 'default'
@@ -34,12 +35,15 @@ export function runPastReads(
         await node.execute(command(), { deadline: world.now + 500 })
         return
       }
+      const { offsets } = state
       const at: HistoryPoint = random.happens(0.3)
-        ? { time: reach.time + random.below(1500) }
+        ? { time: wallTimeOf(reach.time + random.below(1500), offsets) }
         : { revision: reach.revision + random.below(state.revision - reach.revision + 1) }
       try {
         const { items } = await state.readHistory({ type: 'list', store, at, limit: 1000, maxBytes: 2 ** 20 })
-        const wrong = oracle.differenceAt(at, items)
+        // If the offset has moved meanwhile, the time may mean another moment.
+        if ('time' in at && state.offsets !== offsets) return
+        const wrong = oracle.differenceAt('time' in at ? { time: logTimeOf(at.time, offsets) } : at, items)
         if (wrong !== undefined)
           observer.reportViolation('a read of the past shows what was', `${JSON.stringify(at)}: ${wrong}`)
         cluster.count('reads of the past')
