@@ -10,7 +10,6 @@ import { Random } from '../../../src/testing/simulator/random.ts'
 import { World } from '../../../src/testing/simulator/world.ts'
 import { changeThrough } from '../../support/node-calls.ts'
 import { DataLossCheck } from './checks/data-loss.ts'
-import { LogTimeCheck } from './checks/log-time.ts'
 import { flushStates } from './checks/rows.ts'
 import { Cluster, token } from './cluster.ts'
 import { incidents, join, type Setting } from './faults/incidents.ts'
@@ -434,16 +433,6 @@ it('a write that hung during the healing may still meet its injected disk error'
     expect(await flushStates([stateMachine])).toBe(false)
     await settle()
   }))
-
-it('the log time of a deposed leader shortens no TTL, because its entry is never committed', () => {
-  const check = new LogTimeCheck(() => 0)
-  const [deposed, leader] = [{}, {}]
-  check.counts(deposed)
-  check.counts(leader)
-  check.observeLogTime(leader, { logTime: 1000, term: 3 })
-  expect(check.observeLogTime(deposed, { logTime: 4000, term: 2 })).toBeUndefined()
-  expect(check.observeLogTime(leader, { logTime: 4000, term: 3 })).toBe('a TTL of 3000 ms lasted 0 ms')
-})
 
 it.each([
   { row: 'local', key: '0084', isAllowed: true },

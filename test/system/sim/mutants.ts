@@ -8,12 +8,14 @@ import { consensus } from './mutants/consensus.ts'
 import { identity } from './mutants/identity.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import { storage } from './mutants/storage.ts'
+import { time } from './mutants/time.ts'
 
 export const mutants: readonly Mutant[] = [
   ...consensus,
   ...storage,
   ...commands,
   ...cluster,
+  ...time,
   ...identity,
   ...advice,
 ]

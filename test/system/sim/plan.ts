@@ -75,11 +75,6 @@ export type Plan = {
   readonly faultPhaseMs: number
   readonly betweenFaultsMs: number
   /**
-   * The option `clockSettlingMs` of `ClusterTimeOptions`, in milliseconds. It is either shorter or longer
-   * than a run.
-   */
-  readonly settling: number
-  /**
    * How far the initiator's clock is ahead during the bootstrap, in milliseconds. All other clocks are
    * correct.
    */
@@ -207,7 +202,6 @@ export function planOf(seed: number, focus: Focus = {}): Plan {
     thinkTimeMs: random.pick([5, 20, 60, 150]),
     faultPhaseMs: 4000 + random.below(6000),
     betweenFaultsMs: random.pick([60, 200, 200, 500]),
-    settling: new Random(seed ^ nameHash('settling')).pick([300, 60_000]),
     initiatorAhead: new Random(seed ^ nameHash('founder ahead')).pick([0, 0, 3_600_000]),
     faultsDuringBootstrap: random.happens(0.2),
     wipesMostDisks: random.happens(0.06),
@@ -247,7 +241,7 @@ const dataFaults = [
   'lost log',
   'bit flip in log',
   'garbled entry',
-  'pause under clocks set back',
+  'stale count',
 ]
 
 /** The faults that make members fall behind, or change the leader. */
@@ -263,6 +257,7 @@ const disruptions = [
   'freeze',
   'slow disk',
   'clock jump',
+  'clocks set while all are down',
   'replace member',
   'remove member',
   'hasty resends',
@@ -303,7 +298,6 @@ function swarmOf(
     sizes: drawSizes(random, false),
     faultPhaseMs: 8000 + random.below(6000),
     betweenFaultsMs: random.pick([100, 200, 400]),
-    settling: 300,
     wipesMostDisks: false,
     livenessTest: undefined,
     mayLoseMajority: random.happens(0.15),

@@ -14,6 +14,8 @@ export type Position = { readonly index: number; readonly term: number }
 export type Watched = {
   readonly id: string
   readonly peer: string
+  readonly process: object
+  readonly clockOffsetMs: number
   readonly node: Node | undefined
   readonly hasState: boolean
   readonly startCount: number

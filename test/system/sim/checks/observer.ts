@@ -7,7 +7,7 @@ import type { Transcript } from '../../../../src/testing/simulator/transcript.ts
 import { Configurations, type Membership } from './configurations.ts'
 import { Durability } from './durability.ts'
 import { LogIdentities } from './log-identities.ts'
-import { LogTimeCheck } from './log-time.ts'
+import type { LogTimeCheck } from './log-time.ts'
 import type { ModelOracle } from './model-oracle.ts'
 import type { Core, Inside, Observed, Seen, Watched } from './observed.ts'
 import { Proposals } from './proposals.ts'
@@ -20,7 +20,7 @@ type ObserverOptions = {
   readonly initialMembers: readonly string[]
   readonly transcript: Transcript
   readonly oracle: ModelOracle
-  readonly now: () => number
+  readonly logTime: LogTimeCheck
 }
 
 export class Observer {
@@ -42,7 +42,10 @@ export class Observer {
   #violation: Violation | undefined
   #hasStoppedChecks = false
 
-  constructor(machines: readonly Watched[], { initialMembers, transcript, oracle, now }: ObserverOptions) {
+  constructor(
+    machines: readonly Watched[],
+    { initialMembers, transcript, oracle, logTime }: ObserverOptions,
+  ) {
     this.#machines = machines
     this.#initialMembers = initialMembers
     this.#oracle = oracle
@@ -57,7 +60,7 @@ export class Observer {
       must: (isTrue, invariant, facts) => this.#must(isTrue, invariant, facts),
     }
     this.#observed = observed
-    this.#logTime = new LogTimeCheck(now)
+    this.#logTime = logTime
     this.#configurations = new Configurations(
       observed,
       machines.filter(({ id }) => initialMembers.includes(id)),
@@ -223,6 +226,7 @@ export class Observer {
     const lastApplied = inside.machine?.lastApplied ?? seen.lastApplied
     const durableIndex = inside.machine?.durableIndex ?? 0
     this.logs.seen(machine, inside.wal.recovered.identity, seen.lastIndex < 0)
+    if (role === 'leader') this.#logTime.leads(machine, term)
     const logMoved = seen.lastIndex !== lastIndex || seen.lastTerm !== lastTerm
     const isSame =
       !logMoved &&
@@ -249,10 +253,7 @@ export class Observer {
       this.#safety.checkLog(machine, core, seen.commitIndex + 1)
       this.#configurations.checkCurrent(machine, core)
     }
-    if (role === 'leader') {
-      this.#logTime.leads(core)
-      this.#safety.checkLeader(machine, core, seen)
-    }
+    if (role === 'leader') this.#safety.checkLeader(machine, core, seen)
     this.#durability.saved(machine, core)
     if (commitIndex !== seen.commitIndex) this.#safety.checkCommit(machine, core, seen.commitIndex)
     if (lastApplied !== seen.lastApplied) this.#checkState(machine, inside)
@@ -300,6 +301,8 @@ export class Observer {
     this.#numbers.logged(entry)
     this.logs.committed(entry)
     this.#oracle.committed(entry)
+    const early = this.#logTime.committed(entry)
+    if (early !== undefined) this.reportViolation('no TTL ends early (rule 23)', early)
   }
 
   #checkState({ id }: Watched, { machine, replica }: Inside): void {
@@ -323,9 +326,15 @@ export class Observer {
     if (this.#hasStoppedChecks || (sender !== undefined && this.isInOtherCluster(sender))) return
     if (message.type === 'raft') this.#promised(from, message.message)
     if (message.type === 'forward') this.#proposals.named(from, message.batch.incarnation)
-    if (message.type !== 'status' || message.time === undefined) return
-    const core = this.#observed.coreOf(from)
-    if (core !== undefined) this.#logTime.counts(core)
+    if (message.type !== 'status' || sender === undefined) return
+    const members = this.#observed.coreOf(from)?.log.configuration.configuration.members ?? []
+    this.#logTime.sent(sender, message, members)
+  }
+
+  /** Notes a message that a process is about to handle. A node takes no status before it participates. */
+  received(machine: Watched, from: string, message: PeerMessage): void {
+    if (message.type === 'status' && machine.node?.internals !== undefined)
+      this.#logTime.received(machine, from, message)
   }
 
   #promised(from: string, message: Message): void {

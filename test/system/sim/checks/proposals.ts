@@ -2,7 +2,7 @@
 // commands and reads.
 
 import type { Entry } from '../../../../src/raft/types.ts'
-import { decodeEntryData, EntryReader } from '../../../../src/store/commands/entry-data.ts'
+import { decodeEntryData } from '../../../../src/store/commands/entry-data.ts'
 import { smallQueueBounds } from '../../../../src/testing/simulator/machine.ts'
 import type { LogTimeCheck } from './log-time.ts'
 import type { Core, Observed, Watched } from './observed.ts'
@@ -31,14 +31,7 @@ export class Proposals {
       const known = this.#observed.known.get(`${index}/${log.term(index)}`)
       if (known !== undefined) unapplied.push(known.entry)
     }
-    if (entry.type === 'commands') {
-      // Apply never lets log time go backwards, so an entry's effective log time is the highest one up to
-      // that entry.
-      const logTimes = [...unapplied, entry].map((one) =>
-        one.type === 'commands' ? new EntryReader(one.data).time : 0,
-      )
-      this.#checkCommands(machine, core, entry, Math.max(...logTimes))
-    }
+    if (entry.type === 'commands') this.#checkCommands(machine, core, entry)
     const wrong = whyNotAppendable(entry, unapplied, { max: smallQueueBounds.unappliedBytes })
     this.#observed.must(
       wrong === undefined,
@@ -47,19 +40,9 @@ export class Proposals {
     )
   }
 
-  #checkCommands(
-    machine: Watched,
-    core: Core,
-    { data, term }: Entry & { readonly type: 'commands' },
-    logTime: number,
-  ): void {
-    const { batches } = decodeEntryData(data)
-    const early = this.#logTime.observeLogTime(core, { logTime, term })
-    this.#observed.must(
-      early === undefined,
-      'no TTL ends more than a tenth early (rule 23)',
-      () => `${early} at ${machine.id}`,
-    )
+  #checkCommands(machine: Watched, core: Core, entry: Entry & { readonly type: 'commands' }): void {
+    this.#logTime.proposed(machine, entry, core.log.configuration.configuration.members)
+    const { batches } = decodeEntryData(entry.data)
     for (const { peer, incarnation } of batches) if (peer === machine.peer) this.named(peer, incarnation)
   }
 

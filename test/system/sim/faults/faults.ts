@@ -3,6 +3,7 @@
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import type { Cluster } from '../cluster.ts'
 import { auditedActions } from '../workloads/audited-actions.ts'
+import { jumpClock, jumpClockWhileDown, leaveStaleCount } from './clock-faults.ts'
 import {
   ageRow,
   corruptValueFile,
@@ -46,8 +47,6 @@ import {
   crashInDiskCall,
   crashOne,
   freeze,
-  jumpClock,
-  pauseUnderClocks,
   restartCleanly,
   stopNodesWithLastWrite,
   transfer,
@@ -114,7 +113,8 @@ export const faults: readonly Fault[] = [
   { name: 'restart in a question', weight: 4, act: restartDuringReadIndex },
   { name: 'transfer', weight: 5, act: transfer },
   { name: 'clock jump', weight: 2, act: jumpClock },
-  { name: 'pause under clocks set back', weight: 1, countsOverlaps: true, act: pauseUnderClocks },
+  { name: 'clocks set while all are down', weight: 1, act: jumpClockWhileDown },
+  { name: 'stale count', weight: 1, countsOverlaps: true, act: leaveStaleCount },
   { name: 'stop who has the last write', weight: 4, countsOverlaps: true, act: stopNodesWithLastWrite },
   // ── members ────────────────────────────────────────────────────────────────────────────────────────────────────
   { name: 'add member', weight: 5, act: addMember },

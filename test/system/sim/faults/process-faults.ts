@@ -1,8 +1,7 @@
-// The simulator's process faults: nodes are killed, lose power, pause or restart cleanly, and their clocks
-// jump.
+// The simulator's process faults: nodes are killed, lose power, pause or restart cleanly.
 
 import { TrivetError } from '../../../../src/protocol/errors.ts'
-import { idsOf, peersOf } from '../../../../src/testing/simulator/machine.ts'
+import { idsOf } from '../../../../src/testing/simulator/machine.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import type { Cluster } from '../cluster.ts'
 
@@ -79,50 +78,6 @@ export function transfer(cluster: Cluster, random: Random): string | undefined {
       cluster.observer.reportViolation('a transfer is refused in words', String(error))
   })
   return `to ${to.id} through ${through.id}`
-}
-
-/** Moves the wall clock of one machine, or of all machines, as a faulty common time source would. */
-export function jumpClock(cluster: Cluster, random: Random): string {
-  const size = random.pick([1000, 60_000, 86_400_000, 10 * 365 * 86_400_000])
-  const offset = random.happens(0.3) ? 0 : random.happens(0.5) ? size : -size
-  const wrong = random.happens(0.4) ? cluster.machines : [random.pick(cluster.machines)]
-  for (const machine of wrong) machine.clockOffsetMs = offset
-  return `${idsOf(wrong)} by ${offset} ms`
-}
-
-/**
- * Sets all wall clocks back, so that the cluster time runs slower than each process's own count. Then it
- * pauses a machine, which receives no messages during the pause.
- */
-export async function pauseUnderClocks(cluster: Cluster, random: Random): Promise<string | undefined> {
-  const { machines, network, world } = cluster
-  const machine = random.happens(0.7) ? cluster.leader : cluster.victim(random)
-  if (machine === undefined || cluster.running.some(({ process }) => process.isFrozen)) return undefined
-  for (const each of machines) each.clockOffsetMs -= 600_000
-  const { process, peer } = machine
-  const ms = random.pick([1000, 3000, 4000])
-  process.freeze()
-  network.heal()
-  network.partition([peer], peersOf(machines.filter((other) => other !== machine)))
-  world.after(ms, () => {
-    if (cluster.isHealed) return
-    network.heal()
-    process.thaw()
-  })
-  // Writes just before and after the pause ends, because the time shows only in entries, and other clients
-  // may be waiting for the paused node.
-  for (const at of [ms - 30, ms + 30]) world.after(at, () => writeAtLeader(cluster))
-  // Usually waits until the fault has ended, because other faults would often heal the links early.
-  if (random.happens(0.8)) await world.sleep(ms + 100)
-  return `${machine.id} for ${ms} ms`
-}
-
-function writeAtLeader(cluster: Cluster): void {
-  const leader = cluster.running.find(
-    ({ node, process }) => node?.status?.role === 'leader' && !process.isFrozen,
-  )
-  if (leader === undefined || cluster.isHealed) return
-  cluster.change(leader.id, { type: 'set', key: 'small', value: 'x' }, 100).catch(() => 'the log decides')
 }
 
 /**

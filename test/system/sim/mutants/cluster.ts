@@ -1,4 +1,4 @@
-// Planted bugs in membership changes, cluster time, the bootstrap and the audit log.
+// Planted bugs in membership changes, the bootstrap and the audit log.
 
 import { type Mutant, mutantOf, withFaults } from './mutant.ts'
 
@@ -28,20 +28,6 @@ export const cluster: readonly Mutant[] = [
       spares: 2,
       betweenFaultsMs: 60,
     }),
-  ),
-  // ── time ───────────────────────────────────────────────────────────────────────────────────────────────────────
-  mutantOf(
-    'follows the clocks wherever they are set',
-    'node/health/cluster-time.ts',
-    'uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
-    'Number.POSITIVE_INFINITY',
-  ),
-  mutantOf(
-    "founds a cluster by the founder's clock alone",
-    'node/members/bootstrap-protocol.ts',
-    'return options.clock.wall() + (medianOf([0, ...clockOffsets]) ?? 0)',
-    'return options.clock.wall()',
-    withFaults([], { initiatorAhead: 3_600_000, faultsDuringBootstrap: false }),
   ),
   // ── read replicas ──────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(

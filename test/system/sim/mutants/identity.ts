@@ -47,18 +47,6 @@ export const identity: readonly Mutant[] = [
     withFaults(['bit flip in log', 'crash'], { ...calm, upgradeAfter: 1 }),
   ),
   mutantOf(
-    'takes the time from a deposed leader',
-    'node/health/cluster-view.ts',
-    "status.time, isFromCurrentLeader && role !== 'leader'",
-    "status.time, status.role === 'leader'",
-    withFaults(['pause under clocks set back'], {
-      ...calm,
-      settling: 300,
-      betweenFaultsMs: 1000,
-      faultPhaseMs: 8000,
-    }),
-  ),
-  mutantOf(
     'serves a second cluster beside the first',
     'node/members/members.ts',
     'return claimByEarlierCluster.claim',

@@ -2,6 +2,8 @@
 // applies the same log to the model, so a different decision about a limit shows up as a wrong revision.
 
 import { TrivetError } from '../../../../src/protocol/errors.ts'
+import type { Command } from '../../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../../src/store/model/times.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { CommandSource, type CommandTarget } from '../../replay/commands.ts'
 import { type Cluster, tenantStore, token } from '../cluster.ts'
@@ -72,10 +74,20 @@ export class TenantClients {
     }
   }
 
+  /** Replaces some TTLs by the wall time at which they would end, which apply must convert (rule 23). */
+  #withAbsoluteExpiry(command: Command): Command {
+    if (command.type !== 'set' && command.type !== 'touch') return command
+    if (typeof command.ttl !== 'number' || this.#random.happens(0.5)) return command
+    const { world, logTime } = this.#cluster
+    this.#cluster.count('absolute expiries')
+    const until = asWallTime(world.wallClock + (logTime.wallErrorMs ?? 0) + command.ttl)
+    return { ...command, ttl: { until } }
+  }
+
   async #send(id: string, source: CommandSource): Promise<void> {
     const cluster = this.#cluster
     const { outcome } = await cluster.within(id, async (node) =>
-      node.execute(await source.next(), { deadline: cluster.world.now + 300 }),
+      node.execute(this.#withAbsoluteExpiry(await source.next()), { deadline: cluster.world.now + 300 }),
     )
     cluster.count('commands of tenants')
     if (outcome.type === 'refused' && outcome.limit !== undefined)
