@@ -3,7 +3,6 @@
 import type { NodeAddress, NodeSettings } from './config/settings.ts'
 import type { NodeContext } from './context.ts'
 import type { NodeDependencies } from './dependencies.ts'
-import type { ClusterTime } from './health/cluster-time.ts'
 import type { ClusterView } from './health/cluster-view.ts'
 import type { DeletionDetector } from './health/deletion-detector.ts'
 import type { SpaceMonitor } from './health/space-monitor.ts'
@@ -11,6 +10,7 @@ import type { Members } from './members/members.ts'
 import type { OldMembers } from './members/old-members.ts'
 import type { LoadMeter } from './monitoring/load-meter.ts'
 import type { Storage } from './storage/storage.ts'
+import type { ClusterTime } from './time/cluster-time.ts'
 import type { WatchHub } from './watch/watch-hub.ts'
 
 export type NodeParts = Omit<NodeDependencies, 'onFatal'> &

@@ -2,7 +2,7 @@
 
 /**
  * Records that most nodes' clocks jumped forward by `ms`, just after the cluster's time `at`. That happens
- * when a paused virtual machine resumes. The cluster's time does not follow the jump (`safety.md`, rule 23).
+ * when a paused virtual machine resumes. Only a node of 0.8.0 reports it, because its time does not follow the jump.
  */
 export type ClockJump = { readonly at: number; readonly ms: number }
 
@@ -10,8 +10,8 @@ export type ClockJump = { readonly at: number; readonly ms: number }
 type ClusterTime = { readonly time: number; readonly clockJump: ClockJump | undefined }
 
 /**
- * Returns the cluster's time as it was `agoMs` of real time ago. The cluster's time stands still while all
- * virtual machines are paused, so this function counts the resulting clock jump as elapsed time. Otherwise,
+ * Returns the cluster's time as it was `agoMs` of real time ago. A clock jump counts as
+ * elapsed time. Otherwise,
  * after a pause overnight, "30 minutes ago" would reach back into the previous day.
  */
 export function timeAgo({ time, clockJump }: ClusterTime, agoMs: number): number {

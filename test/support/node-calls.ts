@@ -1,7 +1,13 @@
 // The writes and reads that the clients of a `SimulatedCluster` send directly to a node.
 
 import type { BarrierOptions, CommandResult, NodeApi, WaitOptions } from '../../src/node/node-api.ts'
-import type { Condition, Operation, RequestId, TransactionCondition } from '../../src/store/model/commands.ts'
+import type {
+  Condition,
+  FixedExpiry,
+  Operation,
+  RequestId,
+  TransactionCondition,
+} from '../../src/store/model/commands.ts'
 import type { Item } from '../../src/store/model/items.ts'
 
 /** A change of keys in a store. */
@@ -20,7 +26,7 @@ type Several = {
 }
 
 type Step = { readonly key: string } & (
-  | { readonly type: 'set'; readonly value: string; readonly ttl?: number }
+  | { readonly type: 'set'; readonly value: string; readonly ttl?: number | FixedExpiry }
   | { readonly type: 'delete' }
   | { readonly type: 'increment'; readonly by: number }
   | { readonly type: 'touch'; readonly ttl: number }

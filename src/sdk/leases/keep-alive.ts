@@ -8,8 +8,8 @@ import { sleep } from '../support/sleep.ts'
 
 /**
  * After a renewal, the client assumes that the lease or key exists for only this fraction of the TTL. The
- * rest is a safety margin, because the cluster's time may run up to 10% faster than the nodes' clocks
- * (`safety.md`, rule 23), and clocks drift.
+ * rest is a safety margin, because a time daemon may run the leader's clock almost a tenth fast while it corrects
+ * that clock (`safety.md`, rule 23).
  */
 const assumedValidTtlFraction = 0.8
 const renewalsPerTtl = 3

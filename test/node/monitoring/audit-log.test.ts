@@ -8,12 +8,12 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { AuditRecord } from '../../../src/store/model/audit.ts'
 import type { AppliedCommand } from '../../../src/store/model/outcomes.ts'
 
-function open(commandVersion = 7, offset = 0) {
+function open(commandVersion = 7) {
   const lines: Record<string, unknown>[] = []
   const log = new AuditLog({
     node: {
       commandVersion,
-      state: { offsets: { offset, earlier: [] } },
+      state: { offsets: { offset: 1000, earlier: [] } },
       execute: () => Promise.reject(new TrivetError('no-leader', 'No leader is known')),
     },
     read: () => ({ entries: [], recording: true }),
@@ -46,7 +46,7 @@ it('marks audit log lines as replayed if the node may already have written them 
   log.logAppliedCommands([applied(1), applied(2)], 1)
   log.logAppliedCommands([applied(1), applied(2), applied(3)], 1)
   expect(lines.map(({ msg, index }) => `${msg} ${index}`)).toEqual(['audit replay 1', 'audit 2', 'audit 3'])
-  expect(lines[0]).toMatchObject({ at: '1970-01-01T00:00:00.000Z', token: 'ann' })
+  expect(lines[0]).toMatchObject({ at: '1970-01-01T00:00:01.000Z', token: 'ann' })
 })
 
 it('rate-limits the audit lines of only the account that floods the log', () => {

@@ -1,27 +1,22 @@
-// Tests which readings of a real node move the cluster's time (rule 23). `false-clocks.ts` changes them.
+// Tests which readings of a real node move the log time (rule 23). `false-clocks.ts` changes them.
 
-import { existsSync } from 'node:fs'
-import { rename, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { clientOf, createProcessCluster } from '../../support/process-cluster.ts'
+import { falseClocksFlag, setFalseClocks } from './clock-control.ts'
 
 const hours = 3_600_000
 
 it('a leap of the uptime or of the wall clock expires nothing, but a suspension does (rule 23)', async () => {
   await using cluster = await createProcessCluster({ nodes: 1 })
-  cluster.nodeFlags = [`--import=${new URL('false-clocks.ts', import.meta.url)}`]
+  cluster.nodeFlags = [falseClocksFlag({ uptime: 0, wall: 0 })]
   cluster.start('n1')
   await cluster.ready()
   await using client = clientOf(cluster)
   const store = client.store('default')
-  const file = join(dirname(cluster.configPath), 'clocks.json')
 
   const keysAfter = async (ahead: { uptime: number; wall: number }) => {
-    await writeFile(`${file}.new`, JSON.stringify(ahead))
-    await rename(`${file}.new`, file)
-    await eventually(() => expect(existsSync(file)).toBe(false))
+    await setFalseClocks(cluster, ahead)
     // A node checks for a suspension only every 100 ms, so wait until its own time has passed that.
     await store.set('pause', '', { ttl: 300 })
     await eventually(async () => expect(await store.exists('pause')).toBe(false))

@@ -2,7 +2,7 @@
 
 import { type Mutant, mutantOf, withFaults } from './mutant.ts'
 
-const file = 'node/health/cluster-time.ts'
+const file = 'node/time/cluster-time.ts'
 
 /** Few calls, and time between two faults for a leader to log a step of the clocks. */
 const quiet = {
@@ -29,7 +29,7 @@ export const time: readonly Mutant[] = [
   },
   mutantOf(
     'counts the log time before it has applied an entry of its term',
-    'node/replica/leader-clock.ts',
+    'node/time/leader-clock.ts',
     'state?.lastAppliedTerm === raft.term',
     'state !== undefined',
     withFaults(['clock jump', 'power loss of all', 'stale count'], quiet),

@@ -6,7 +6,9 @@ import type { Clock } from '../../runtime/clock.ts'
 import { asWallTime, type LogTime, type WallTime } from '../../store/model/times.ts'
 import type { TimeRange } from '../node-api.ts'
 import type { StatusMessage } from '../transport.ts'
-import { maxStatusAgeMs } from './cluster-view.ts'
+
+/** A reading counts for this many milliseconds. Members send a status at least once a second. */
+const maxReadingAgeMs = 3000
 
 /** A member's log time, and the term of the leader from whose time it has counted on. */
 export type Count = { readonly term: number; readonly time: LogTime }
@@ -65,7 +67,8 @@ export class MemberClocks {
   /** The median of the voters' clocks. Undefined while this node hears no majority. */
   get median(): WallTime | undefined {
     const { clocks, voterCount } = this.#voterClocks()
-    const median = clocks.length >= majority(voterCount) ? medianOf(clocks) : undefined
+    // A node that still waits for the bootstrap knows no voters.
+    const median = voterCount > 0 && clocks.length >= majority(voterCount) ? medianOf(clocks) : undefined
     return median === undefined ? undefined : asWallTime(median)
   }
 
@@ -126,6 +129,6 @@ export class MemberClocks {
 
   #recentReading(peer: MemberId, now: number): Reading | undefined {
     const reading = this.#readings.get(peer)
-    return reading !== undefined && now - reading.receivedAt <= maxStatusAgeMs ? reading : undefined
+    return reading !== undefined && now - reading.receivedAt <= maxReadingAgeMs ? reading : undefined
   }
 }

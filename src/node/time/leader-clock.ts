@@ -6,16 +6,18 @@ import type { MemberId } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
 import type { EntryOffsets, LogTime } from '../../store/model/times.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { ClusterTime } from '../health/cluster-time.ts'
+import type { ClusterTime } from './cluster-time.ts'
 
 /** The leader's confirmation that the ReadIndex request `id` of a member may read once `index` is applied. */
 export type ConfirmedRead = { readonly to: MemberId; readonly id: number; readonly index: number }
 
 type LeaderClockOptions = {
-  readonly raft: Pick<Raft, 'role' | 'term' | 'log'>
+  readonly raft: Pick<Raft, 'role' | 'term'> & { readonly log: { readonly commitIndex: number } }
   readonly clusterTime: ClusterTime
   /** Returns undefined while the state is lost. */
-  readonly machine: () => StateMachine | undefined
+  readonly machine: () =>
+    | Pick<StateMachine, 'commandVersion' | 'lastAppliedTerm' | 'time' | 'clocks'>
+    | undefined
   readonly answer: (read: ConfirmedRead, time: LogTime) => void
   /** Called when this leader has begun to count, before it gives the time to anything. */
   readonly onCounting: () => void
