@@ -20,6 +20,8 @@ export const logEvents = {
   slowDiskHandover: 'slow-disk-handover',
   slowLinksHandover: 'slow-links-handover',
 
+  /** A follower has dropped an append, because one of its entries failed its check. */
+  appendGarbled: 'append-garbled',
   /** The log was corrupt or missing, and the node has begun a new log. */
   logLost: 'log-lost',
   /**

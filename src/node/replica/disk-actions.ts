@@ -6,6 +6,7 @@ import { entryBytes } from '../../raft/log.ts'
 import type { SaveAction } from '../../raft/outbox.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ApplyAction, FetchAction, InstallAction } from '../../raft/state-feed.ts'
+import { requireIntactEntries } from '../../store/commands/entry-check.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WritePhaseStopwatch } from '../writes/stopwatch.ts'
 import type { AppliedCommands, WriteOutcomes } from '../writes/write-outcomes.ts'
@@ -92,10 +93,15 @@ export class DiskActions {
     })
   }
 
+  /**
+   * Rejects if an entry is garbled, and then applies none of the entries. The next start reads them from the
+   * log on disk (rule 2).
+   */
   async apply(action: ApplyAction): Promise<void> {
     const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
     const machine = this.#machine
     assert(machine !== undefined, 'entries are applied only while a state machine exists')
+    requireIntactEntries(action.entries)
     let appliedCommands: AppliedCommands
     try {
       appliedCommands = await machine.apply(action.entries, (id) => outcomes.hasWaitingClient(id))

@@ -4,6 +4,7 @@
 import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { countWhile } from '../../runtime/binary-search.ts'
+import { requireIntactEntries } from '../../store/commands/entry-check.ts'
 import { decodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
 
@@ -30,9 +31,11 @@ export class LoggedCommands {
    */
   readonly #lastUncachedIndex: number
 
+  /** Throws `GarbledEntryError`, because a garbled entry could hide a command that is in the log (rule 17). */
   constructor(log: Log) {
     this.#log = log
     const entries = log.cachedUnappliedEntries
+    requireIntactEntries(entries)
     this.#lastUncachedIndex = log.lastIndex - entries.length
     for (const entry of entries) {
       if (entry.type === 'commands') this.add(entry.index, decodeEntryData(entry.data).batches)

@@ -7,12 +7,15 @@ import {
   batchBytes,
   batchHeaderBytes,
   encodedSize,
+  GarbledEntryError,
   hardStateSize,
+  readBody,
   sealBatch,
   sectorBytes,
   writeEntry,
   writeHardState,
 } from './wal-format.ts'
+import type { EntryCheck } from './wal-options.ts'
 import type { BatchLocation } from './wal-state.ts'
 
 /**
@@ -35,6 +38,11 @@ export class BatchEncoder {
   #buffer = Buffer.allocUnsafeSlow(smallBufferBytes)
   #end = 0
   #draftBatches: DraftBatch[] = []
+  readonly #isEntryIntact: EntryCheck | undefined
+
+  constructor(isEntryIntact: EntryCheck | undefined) {
+    this.#isEntryIntact = isEntryIntact
+  }
 
   /**
    * Writes the bodies of the batches into the buffer, and returns their total size in bytes, padded to whole
@@ -73,11 +81,12 @@ export class BatchEncoder {
   /**
    * Writes the batch headers, now that the batches' position in the log (`address`) is known. Each header
    * records that all earlier bytes of the log are durable. The returned bytes are a view of the buffer, and
-   * are valid until the next `encode`.
+   * are valid until the next `encode`. Throws `GarbledEntryError`.
    */
   seal(address: BatchAddress): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
     const batches: BatchLocation[] = []
     for (const { start, bodyBytes, firstIndex, entryCount } of this.#draftBatches) {
+      this.#checkEntries(start + batchHeaderBytes, bodyBytes)
       const offset = address.offset + start
       sealBatch(
         this.#buffer,
@@ -89,6 +98,16 @@ export class BatchEncoder {
         batches.push({ segment: address.segment, offset, bytes: batchBytes(bodyBytes), firstIndex })
     }
     return { bytes: this.#buffer.subarray(0, this.#end), batches }
+  }
+
+  /**
+   * Checks the entries as they are in the buffer, just before the batch's checksum takes over. That checksum
+   * would otherwise vouch for a garbled entry, and the node would acknowledge an entry that it does not have.
+   */
+  #checkEntries(bodyStart: number, bodyBytes: number): void {
+    if (this.#isEntryIntact === undefined) return
+    for (const entry of readBody(this.#buffer.subarray(bodyStart, bodyStart + bodyBytes)).entries)
+      if (!this.#isEntryIntact(entry)) throw new GarbledEntryError(entry)
   }
 
   #beginBatch(previousBatch?: DraftBatch): DraftBatch {

@@ -31,7 +31,7 @@
 
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
-import type { Configuration, Entry, HardState } from '../../raft/types.ts'
+import type { Configuration, Entry, HardState, Position } from '../../raft/types.ts'
 import { ByteReader, varintSize, writeVarint } from '../../runtime/byte-reader.ts'
 
 /**
@@ -57,6 +57,17 @@ export type WalPosition = { readonly segment: number; readonly offset: number }
 /** An entry passes its checksum but cannot be decoded, so another version of Trivet wrote it. */
 export class MalformedEntryError extends Error {
   override readonly name = 'MalformedEntryError'
+}
+
+/** An entry in this node's own memory fails its check (`commands/entry-check.ts`). The node must stop. */
+export class GarbledEntryError extends Error {
+  override readonly name = 'GarbledEntryError'
+
+  constructor({ index, term }: Position) {
+    super(
+      `Entry ${index} of term ${term} is garbled in this node's memory, so the node stops: start it again, and test the machine's memory.`,
+    )
+  }
 }
 
 const recordTags = { noop: 1, commands: 2, configuration: 3, hardState: 16 } as const

@@ -16,6 +16,7 @@ import {
   sectorBytes,
   unmaskBody,
 } from './wal-format.ts'
+import type { EntryCheck } from './wal-options.ts'
 import type { SegmentHeader } from './wal-segment.ts'
 import {
   checkOwner,
@@ -45,6 +46,8 @@ export type RecoveredLog = {
   readonly cutBytes: number
 }
 
+type LogReading = { readonly disk: Disk; readonly isEntryIntact?: EntryCheck | undefined }
+
 type SegmentFile = {
   readonly path: string
   readonly header: SegmentHeader
@@ -56,12 +59,13 @@ type SegmentFile = {
  * Reads the whole log. `applied` is the last entry in LevelDB, or undefined if that is unknown. Throws
  * `LogError` if the log must not be used.
  */
-export async function recover(log: {
-  readonly disk: Disk
-  readonly directory: string
-  readonly node: string
-  readonly applied: Position | undefined
-}): Promise<RecoveredLog> {
+export async function recover(
+  log: LogReading & {
+    readonly directory: string
+    readonly node: string
+    readonly applied: Position | undefined
+  },
+): Promise<RecoveredLog> {
   const segments = await readHeaders(log)
   const newestSegment = segments.at(-1)
   const oldestSegment = segments[0]
@@ -72,14 +76,13 @@ export async function recover(log: {
   for (const [at, segment] of segments.entries()) {
     checkSegmentStart(segment, state)
     const nextSegment = segments[at + 1]
-    if (nextSegment !== undefined)
-      await replaySegment(log.disk, segment, state, nextSegment.header.previousEnd)
+    if (nextSegment !== undefined) await replaySegment(log, segment, state, nextSegment.header.previousEnd)
   }
   const tailScan = await withReader(log.disk, newestSegment, (reader) =>
     scanTail(reader, newestSegment, log.applied),
   )
-  await replaySegment(log.disk, newestSegment, state, tailScan.confirmedEnd)
-  const unconfirmedTail = await readTail(log.disk, newestSegment, {
+  await replaySegment(log, newestSegment, state, tailScan.confirmedEnd)
+  const unconfirmedTail = await readTail(log, newestSegment, {
     from: tailScan.confirmedEnd,
     to: tailScan.end,
   })
@@ -239,8 +242,13 @@ function checkContainsAppliedEntry(
  * Adds a segment's batches before the offset `to` to the state. They were durable, so an unreadable batch is
  * corruption.
  */
-async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, to: number): Promise<void> {
-  await withReader(disk, segment, async (reader) => {
+async function replaySegment(
+  log: LogReading,
+  segment: SegmentFile,
+  state: LogState,
+  to: number,
+): Promise<void> {
+  await withReader(log.disk, segment, async (reader) => {
     for (let offset = segment.firstBatchOffset; offset < to;) {
       const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
@@ -248,6 +256,7 @@ async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, 
         throw corruptLogError(errorLocation, 'a synced batch cannot be read')
       }
       const { hardState, entries } = decodeBody(batch.takeBody(), errorLocation)
+      checkEntries(log, entries, errorLocation)
       if (hardState !== undefined) state.setHardState(hardState)
       for (const entry of entries) {
         if (!state.canAppend(entry))
@@ -265,6 +274,20 @@ async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, 
       offset += batch.bytes
     }
   })
+}
+
+/**
+ * Throws if a batch that passes its checksum has a garbled entry. Such a batch was written completely, so it
+ * may have been acknowledged, and is never a torn write.
+ */
+function checkEntries(
+  { isEntryIntact }: LogReading,
+  entries: readonly Entry[],
+  errorLocation: { path: string; offset: number },
+): void {
+  const garbledEntry = isEntryIntact && entries.find((entry) => !isEntryIntact(entry))
+  if (garbledEntry !== undefined)
+    throw corruptLogError(errorLocation, `entry ${garbledEntry.index} was garbled before it was written`)
 }
 
 /**
@@ -327,19 +350,20 @@ async function scanTail(
  * index.
  */
 async function readTail(
-  disk: Disk,
+  log: LogReading,
   segment: SegmentFile,
   offsetRange: { from: number; to: number },
 ): Promise<BatchBody> {
   let hardState: HardState | undefined
   let entries: Entry[] = []
-  await withReader(disk, segment, async (reader) => {
+  await withReader(log.disk, segment, async (reader) => {
     for (let offset = offsetRange.from; offset < offsetRange.to;) {
       const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
       if (batch === undefined)
         throw corruptLogError(errorLocation, 'a batch has become unreadable during the recovery')
       const body = decodeBody(Buffer.from(batch.takeBody()), errorLocation)
+      checkEntries(log, body.entries, errorLocation)
       const firstEntry = body.entries[0]
       if (firstEntry !== undefined) entries = entries.filter((entry) => entry.index < firstEntry.index)
       for (const entry of body.entries) entries.push(entry)
