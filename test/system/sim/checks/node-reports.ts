@@ -2,6 +2,7 @@
 
 import { type LogEvent, logEvents } from '../../../../src/node/model/log-events.ts'
 import { type Finding, FindingError } from '../../../../src/protocol/diagnosis.ts'
+import { GarbledEntryError } from '../../../../src/store/wal/wal-format.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Cluster } from '../cluster.ts'
 import { hasWrongState } from '../faults/data-fault-tracker.ts'
@@ -24,6 +25,7 @@ const happenings: ReadonlyMap<LogEvent | undefined, string> = new Map([
   [logEvents.slowDiskHandover, 'handovers from a sick disk'],
   [logEvents.logOlderCopy, 'older copies noticed'],
   [logEvents.logOutOfDate, 'outdated logs noticed'],
+  [logEvents.appendGarbled, 'garbled appends noticed'],
   [logEvents.logLost, 'lost logs noticed'],
   [logEvents.stateCorrupt, 'corrupt states noticed'],
   [logEvents.stateDiverged, 'outvoted states noticed'],
@@ -73,6 +75,8 @@ export class NodeReports {
     }
     if (corruptionEvents.has(event) && !machine.hadDataFault)
       return 'damage is found only where there is some'
+    if (event === logEvents.appendGarbled && !this.#cluster.faultyMemories.has(machine))
+      return 'an intact entry passes its check (rule 2)'
     const isRenewal = event === logEvents.logOlderCopy || event === logEvents.logOutOfDate
     if (isRenewal && !dataFaults.has(machine)) {
       return 'a sound log keeps its identity (rule 7)'
@@ -92,8 +96,13 @@ export class NodeReports {
     world.transcript.write(`${machine.id} ends by itself: ${error.name}: ${error.message}`)
     // A node verifies only its replicated rows, so it can find a corrupt local row after it counts as repaired.
     const isLateFinding = machine.hadDataFault && localRowAlarm.test(error.message)
+    const isGarbled = error instanceof GarbledEntryError && cluster.faultyMemories.has(machine)
     const isExempt =
-      machine.expectsDiskErrors || dataFaults.has(machine) || isLateFinding || observer.hasStoppedChecks
+      machine.expectsDiskErrors ||
+      dataFaults.has(machine) ||
+      isLateFinding ||
+      isGarbled ||
+      observer.hasStoppedChecks
     // Raft's invariants assume that any two quorums share a process.
     const isCausedByClone = cluster.uncoveredFault === 'a cloned voter' && error.name === 'InvariantError'
     if ((isDefect(error) && !isCausedByClone) || !isExempt) {

@@ -24,6 +24,7 @@ import {
   hangState,
   slowDisk,
 } from './disk-faults.ts'
+import { flipEntry } from './garbled-entries.ts'
 import {
   addMember,
   addReadReplica,
@@ -146,6 +147,21 @@ export const faults: readonly Fault[] = [
   },
   { name: 'lost value file', weight: 1, act: (cluster, random) => corruptValueFile(cluster, random, 'lose') },
   { name: 'garbled entry', weight: 2, countsOverlaps: true, act: garbleEntry },
+  {
+    name: 'bit flip in a sent entry',
+    weight: 2,
+    act: (cluster, random) => flipEntry(cluster, random, 'in flight'),
+  },
+  {
+    name: 'bit flip before a save',
+    weight: 1,
+    act: (cluster, random) => flipEntry(cluster, random, 'before its save'),
+  },
+  {
+    name: 'bit flip before an apply',
+    weight: 1,
+    act: (cluster, random) => flipEntry(cluster, random, 'before its apply'),
+  },
   { name: 'lost log', weight: 2, countsOverlaps: true, act: loseLog },
   { name: 'emptied directory', weight: 2, countsOverlaps: true, act: empty },
   { name: 'older copy', weight: 4, countsOverlaps: true, act: putBack },

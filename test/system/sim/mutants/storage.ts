@@ -215,6 +215,28 @@ export const storage: readonly Mutant[] = [
     'new Mutex()',
     withFaults(['failed LevelDB', 'slow disk'], collecting),
   ),
+  // ── garbled entries ─────────────────────────────────────────────────────────────────────────────────────────────
+  mutantOf(
+    'accepts an append with a garbled entry',
+    'node/replica/append-filter.ts',
+    'message.entries.every(isEntryIntact)',
+    'true',
+    withFaults(['bit flip in a sent entry']),
+  ),
+  mutantOf(
+    'saves a garbled entry',
+    'store/wal/wal-encoder.ts',
+    'this.#checkEntries(start + batchHeaderBytes, bodyBytes)',
+    '',
+    withFaults(['bit flip before a save', 'crash']),
+  ),
+  mutantOf(
+    'applies a garbled entry',
+    'node/replica/disk-actions.ts',
+    'requireIntactEntries(action.entries)',
+    '',
+    withFaults(['bit flip before an apply']),
+  ),
   // ── unhealthy disks ─────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(
     'leads on with a sick disk',
