@@ -19,6 +19,7 @@ it.each([
     cluster.start('n1', '--redis', `127.0.0.1:${cluster.node('n1').redisPort}`)
     await cluster.ready()
     await using client = clientOf(cluster)
+    await client.updateStore('default', { history: '30d' })
     const store = client.store('default')
     await store.set('first', 'v')
     await setFalseClocks(cluster, { uptime: 0, wall: 0 })
