@@ -4,7 +4,7 @@
  * Records that most nodes' clocks jumped forward by `ms`, just after the cluster's time `at`. That happens
  * when a paused virtual machine resumes. Only a node of 0.8.0 reports it, because its time does not follow the jump.
  */
-export type ClockJump = { readonly at: number; readonly ms: number }
+type ClockJump = { readonly at: number; readonly ms: number }
 
 /** Times are in milliseconds since the epoch. */
 type ClusterTime = { readonly time: number; readonly clockJump: ClockJump | undefined }

@@ -76,7 +76,7 @@ it.each([
       }),
       rotation: await call('/v1/tokens/job/rotate', { overlap: '1h' }),
       tokens: await call('/v1/tokens'),
-      audit: await call('/v1/audit?since=1m'),
+      audit: await call('/v1/audit?since=1m&action=token-rotate'),
       auditLines: cluster
         .output('n1')
         .split('\n')
