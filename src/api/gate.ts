@@ -43,6 +43,8 @@ export type GateRule = {
    * becomes a stale read if the query has `consistency=stale`.
    */
   readonly authorizationMode: Exclude<AuthorizationMode, 'stale'>
+  /** See `Call.isServedInDispute`. */
+  readonly isServedInDispute?: boolean
   /** The conditional headers that the route supports. */
   readonly conditionalHeaders?: readonly ConditionalHeader[]
   /** The query parameters that may be given more than once. */
@@ -183,6 +185,7 @@ export class Gate {
           ? 'stale'
           : authorizationMode,
       staleness: stalenessOrError instanceof TrivetError ? undefined : stalenessOrError,
+      isServedInDispute: rule.isServedInDispute,
       role: typeof requiredAccess === 'object' ? undefined : requiredAccess,
       target: typeof requiredAccess === 'object' ? targetOf(request, requiredAccess, key) : undefined,
       key,

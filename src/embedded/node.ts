@@ -161,7 +161,8 @@ export class Node implements AsyncDisposable {
   async open(name: string, options: OpenStoreOptions): Promise<Store> {
     const { as, signal, maxStale } = checkNodeOptions(options)
     const backend = this.#backend(as)
-    await backend.authorizeRead(name, { signal })
+    // A disputed state still serves stale reads, and the application needs the store for them.
+    await backend.authorizeRead(name, { signal }, { isServedInDispute: true })
     return new StoreHandle(name, backend, this.#scope, maxStaleOf({ maxStale }))
   }
 

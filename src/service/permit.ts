@@ -45,6 +45,8 @@ export type Call = WaitOptions & {
    * the leader.
    */
   readonly staleness?: StaleReadLimits | undefined
+  /** Whether a node with a disputed state serves this `read`, because an operator needs it then (safety rule 9). */
+  readonly isServedInDispute?: boolean | undefined
   /** The role that the token must have. Default: `any`. */
   readonly role?: Role | undefined
   /** The store, and the key or prefix, for which the token must have a grant. The store must exist. */
@@ -103,6 +105,7 @@ export class Permit implements Call {
   readonly tokenHash: string
   readonly tokenName: string | undefined
   readonly mode: AuthorizationMode
+  readonly isServedInDispute: boolean | undefined
   readonly role: Role | undefined
   readonly target: AccessTarget | undefined
   readonly key: Uint8Array | undefined
@@ -121,6 +124,7 @@ export class Permit implements Call {
     this.tokenHash = token.hash
     this.tokenName = call.tokenName
     this.mode = call.mode
+    this.isServedInDispute = call.isServedInDispute
     this.role = call.role
     this.target = call.target
     this.key = call.key

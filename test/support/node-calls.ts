@@ -37,7 +37,7 @@ export type StoreAccess = { readonly token: string; readonly store: string }
 
 /** Executes a change through a node, and resolves with its outcome. */
 export function changeThrough(
-  node: NodeApi,
+  node: Pick<NodeApi, 'execute'>,
   change: Change,
   options: StoreAccess & WaitOptions,
 ): Promise<CommandResult> {

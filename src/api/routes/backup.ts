@@ -18,7 +18,7 @@ export const backupRoutes = [
   route({
     method: 'GET',
     url: '/v1/backup',
-    rule: { requiredAccess: 'backup', authorizationMode: 'read' },
+    rule: { requiredAccess: 'backup', authorizationMode: 'read', isServedInDispute: true },
     operationId: 'downloadBackup',
     summary: 'Download a consistent backup of stores, keys and tokens',
     query: closedObject({ consistency: ReadQuery.properties.consistency }),

@@ -18,6 +18,7 @@ import type { Principal } from '../../store/model/tokens.ts'
 import { isSameQuota } from '../../store/model/user-quota.ts'
 import { withDeadline } from '../model/waiters.ts'
 import type { LocalNode, LoginCheck, LoginRequest, LoginResult, WaitOptions } from '../node-api.ts'
+import { disputedStateError } from '../node-api.ts'
 import { describeUnsupportedLimit, LoginRuleReviewer } from './rule-review.ts'
 
 type IssuedSecret = Omit<LoginResult, 'isNew'> & {
@@ -26,7 +27,10 @@ type IssuedSecret = Omit<LoginResult, 'isNew'> & {
   readonly renewAt: number
 }
 
-type LoginNode = Pick<LocalNode, 'state' | 'time' | 'commandVersion' | 'cluster' | 'barrier' | 'execute'>
+type LoginNode = Pick<
+  LocalNode,
+  'id' | 'condition' | 'state' | 'time' | 'commandVersion' | 'cluster' | 'barrier' | 'execute'
+>
 
 /**
  * The timeout of a `logIn` command, in milliseconds. The command has its own deadline, because several
@@ -60,6 +64,7 @@ export class Logins {
     // Catch up with the leader first. Otherwise this node may not know yet that the login rule's service
     // token exists, or that the user's last secret was revoked.
     await this.#node.barrier(wait)
+    if (this.#node.condition.isDisputed) throw disputedStateError(this.#node.id)
     const minterHash = this.#serviceTokenHashOfRule(request.minter)
     // Start the background review of the tokens that this login rule has issued, even if this login is
     // refused below. The rule may have reached its limit of users, and the review makes space by expiring old

@@ -59,6 +59,7 @@ async function fullRule(subjects: number, grants: readonly Grant[] = [grant]) {
   const node = {
     state,
     execute,
+    condition: { isDisputed: false },
     barrier: async () => undefined,
     cluster: () => ({}),
     get time() {

@@ -42,10 +42,14 @@ async function startCluster(nodes: number) {
   return Object.assign(cluster, { roles: { leader, follower, other } })
 }
 
-async function writeSteadily(cluster: SimulatedCluster, id: string, { perSecond = 12, seconds = 4 } = {}) {
+async function writeSteadily(
+  cluster: SimulatedCluster,
+  id: string,
+  { perSecond = 12, seconds = 4, isInDispute = false } = {},
+) {
   const writes: Promise<unknown>[] = []
   while (writes.length < perSecond * seconds) {
-    writes.push(cluster.set(id, 'busy', `${writes.length}`))
+    writes.push(cluster[isInDispute ? 'appendToLog' : 'set'](id, 'busy', `${writes.length}`))
     await delay(1000 / perSecond)
   }
   await Promise.all(writes)
@@ -88,11 +92,11 @@ it(
     await cluster.stop(other)
     applyWrongly(cluster, follower)
     await cluster.set(leader, 'key', 'right')
-    await writeSteadily(cluster, leader)
+    await writeSteadily(cluster, leader, { isInDispute: true })
     expect(problems()).toContain('states-differ')
     expect(await cluster.get(follower, 'key')).toBe('wrong')
     await cluster.start(other)
-    await writeSteadily(cluster, leader)
+    await writeSteadily(cluster, leader, { isInDispute: true })
     expect(repairedIn(cluster)).toEqual([follower])
     await eventually(() => expect(problems()).toEqual([]))
   }),

@@ -89,7 +89,8 @@ export class WrongStateCluster implements AsyncDisposable {
 
   /** Writes about this many kB if there is a quorum, and gives the nodes time to compact their logs. */
   async fill(kB: number): Promise<void> {
-    const writeFiller = () => this.#set('filler', 'x'.repeat(2000))
+    const writeFiller = () =>
+      this.#atLeader(({ id }) => this.cluster.appendToLog(id, 'filler', 'x'.repeat(2000), 1000))
     for (let count = 0; count < kB / 2; count++) if (!(await writeFiller())) return
     for (let count = 0; count < 3; count++) {
       await delay(1100)

@@ -43,6 +43,20 @@ async function outrunLogs(cluster: ProcessCluster, ids: readonly string[]): Prom
   await eventually('the logs to be compacted', areGone, 90, 200)
 }
 
+/** A member in a dispute is not ready, but it knows its leader. */
+async function untilInDispute(cluster: ProcessCluster, ids: readonly string[]): Promise<void> {
+  for (const id of ids) {
+    const isInDispute = async () => {
+      const status = await cluster.tryFetchClusterStatus(id)
+      return (
+        status?.leader !== undefined &&
+        status.members.some(({ self, alarms }) => self && /differ/.test(alarms.join()))
+      )
+    }
+    await eventually(`${id} to take part`, isInDispute, 180)
+  }
+}
+
 async function deleteState(cluster: ProcessCluster, id: string): Promise<void> {
   const { data } = cluster.node(id)
   await cluster.stop(id)
@@ -92,7 +106,7 @@ it('backups name a dispute, no command settles it unasked, and deleting the wron
   expect(await trivet(['recover', '--data', data, '--force'])).toMatchObject(refusal)
 
   for (const id of cluster.ids) cluster.start(id)
-  await cluster.ready(['n1', 'n2'], 120)
+  await untilInDispute(cluster, ['n1', 'n2'])
   expect([await accountAt(cluster, 'n1'), await accountAt(cluster, 'n2')]).toEqual([
     'balance=100',
     'balance=900',
@@ -101,25 +115,23 @@ it('backups name a dispute, no command settles it unasked, and deleting the wron
   await expectAllRight(cluster)
 }, 400_000)
 
-it('the right member keeps its state although it returns too far behind, and its value can be written again', async () => {
+it('a copy of the wrong state is not served, and the right member repairs both when it returns', async () => {
   await using cluster = await startInDispute()
   await cluster.kill('n1', 'n2')
   cluster.start('n2')
   cluster.start('n3')
-  await cluster.ready(['n3'], 180)
-  await outrunLogs(cluster, ['n2', 'n3'])
+  await untilInDispute(cluster, ['n3'])
+  expect((await cluster.fetch('n3', `${keys}/account`)).status).toBe(503)
   cluster.start('n1')
-  await eventually('the alarm', async () => (await alarmsAt(cluster, 'n2')).includes('too far behind'), 60)
-  await eventually(async () => expect(await cluster.statusCodeOf('n1', '/readyz')).toBe(503))
-  const saved = await accountAt(cluster, 'n1')
-  expect([saved, await accountAt(cluster, 'n3')]).toEqual(['balance=100', 'balance=900'])
+  await untilInDispute(cluster, ['n1'])
+  expect([await accountAt(cluster, 'n1'), await accountAt(cluster, 'n3')]).toEqual([
+    'balance=100',
+    'balance=900',
+  ])
   // The faulty memory is replaced.
-  await cluster.stop('n2')
   cluster.nodeFlags = []
-  cluster.start('n2')
-  await deleteState(cluster, 'n1')
-  await cluster.ready(cluster.ids, 120)
-  await put(cluster, 'account', saved)
+  await Promise.all(['n2', 'n3'].map((id) => deleteState(cluster, id)))
+  await cluster.ready(cluster.ids, 180)
   await eventually(() => expectAllRight(cluster))
 }, 600_000)
 
@@ -135,7 +147,7 @@ it('with --settle-dispute, a member in a dispute can be removed, and a recovery 
 
   cluster.start('n1')
   cluster.start('n2')
-  await cluster.ready(['n1', 'n2'], 120)
+  await untilInDispute(cluster, ['n1', 'n2'])
   expect(await run(cluster, 'n1', 'member', 'remove', 'n3'), 'n3 is in no dispute').toMatchObject({
     status: 0,
   })

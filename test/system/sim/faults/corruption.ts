@@ -5,6 +5,7 @@ import { localTable, tableOf } from '../../../../src/store/rows/row-keys.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { isValueFile } from '../../../../src/testing/simulator/storage/value-files.ts'
+import { checkDisputedWrites } from '../checks/disputes.ts'
 import { type Cluster, token } from '../cluster.ts'
 import { type DataFaultKind, garbling } from './data-fault-tracker.ts'
 
@@ -151,5 +152,6 @@ export function garbleEntry(cluster: Cluster, random: Random): string | undefine
   cluster
     .within(leader.id, (node) => node.execute(command, { deadline: world.now + 1000 }))
     .catch(() => 'the log decides')
+  void checkDisputedWrites(cluster, machine)
   return machine.id
 }

@@ -237,6 +237,18 @@ export const storage: readonly Mutant[] = [
     '',
     withFaults(['bit flip before an apply']),
   ),
+  mutantOf(
+    'serves a disputed state',
+    'node/repair/state-supervisor.ts',
+    'return this.#divergence.isDisputed',
+    'return false',
+    withFaults(['garbled entry', 'isolate'], {
+      clients: 1,
+      thinkTimeMs: 150,
+      faultPhaseMs: 9000,
+      betweenFaultsMs: 3000,
+    }),
+  ),
   // ── unhealthy disks ─────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(
     'leads on with a sick disk',

@@ -6,7 +6,7 @@ import type { Machine } from '../../../../src/testing/simulator/machine.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { isDefect } from '../checks/node-reports.ts'
 import { addressOf, type Cluster } from '../cluster.ts'
-import { inService, isReady, isRecovered } from './service.ts'
+import { inService, isRecovered, takesPart } from './service.ts'
 
 /** A command waits this many milliseconds for a ready node, and then as long for its response. */
 const timeoutMs = 5000
@@ -95,7 +95,7 @@ export class Commands {
 
   async #ask(request: (node: Node, deadline: number) => Promise<void>): Promise<boolean> {
     const { world, observer } = this.#cluster
-    const ready = (): readonly Machine[] => inService(this.#cluster).filter(isReady)
+    const ready = (): readonly Machine[] => inService(this.#cluster).filter(takesPart)
     const deadline = world.now + timeoutMs
     while (ready().length === 0 && world.now < deadline) await world.sleep(20)
     const [through] = this.#random.shuffled(ready())

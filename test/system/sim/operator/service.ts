@@ -3,11 +3,17 @@
 
 import type { Member } from '../../../../src/raft/types.ts'
 import type { Machine } from '../../../../src/testing/simulator/machine.ts'
+import { reportsDispute } from '../checks/disputes.ts'
 import type { Cluster } from '../cluster.ts'
 
 export function isReady({ node }: Machine): boolean {
   // Checks for a leader first, because without one `notReadyReasons` runs a full diagnosis, which is slow.
   return node?.leader !== undefined && node.notReadyReasons().length === 0
+}
+
+/** Whether the node is ready, or knows a leader and has a disputed state. Such a node still changes the members. */
+export function takesPart(machine: Machine): boolean {
+  return isReady(machine) || (machine.node?.leader !== undefined && reportsDispute(machine))
 }
 
 function clusterIdOf({ node }: Machine): string | undefined {
@@ -59,10 +65,10 @@ export function isLostAmidChange({ running, observer, dataFaults }: Cluster): bo
   })
 }
 
-/** The members of the serving cluster, according to its leader. Empty if no leader is ready. */
+/** The members of the serving cluster, according to its leader. Empty if no leader takes part. */
 export function servingMembers(cluster: Cluster): readonly Member[] {
   const leader = inService(cluster).find(
-    (machine) => machine.node?.status?.role === 'leader' && isReady(machine),
+    (machine) => machine.node?.status?.role === 'leader' && takesPart(machine),
   )
   return leader?.node?.internals?.replica.raft.log.configuration.configuration.members ?? []
 }

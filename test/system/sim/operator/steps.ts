@@ -8,7 +8,7 @@ import type { Cluster } from '../cluster.ts'
 import { hasWrongState } from '../faults/data-fault-tracker.ts'
 import type { Commands } from './commands.ts'
 import { runRecover } from './recover-command.ts'
-import { inService, isReady, servingMembers } from './service.ts'
+import { inService, servingMembers, takesPart } from './service.ts'
 
 /**
  * The result of a step. After `look again` or `refused`, the operator skips the remaining steps. A `Finding`
@@ -334,7 +334,7 @@ export class Steps {
     const agreeing = machines.filter(
       (machine) =>
         voters.includes(machine.peer) &&
-        isReady(machine) &&
+        takesPart(machine) &&
         (machine.node?.status?.appliedIndex ?? 0) >= base &&
         !hasWrongState(machine) &&
         !machine.disk.hasFile('/data/copied'),
