@@ -4,7 +4,7 @@
 import type { Raft } from '../../raft/raft.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
-import type { EntryOffsets, LogTime } from '../../store/model/times.ts'
+import { type EntryOffsets, type LogTime, noOffsets } from '../../store/model/times.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { ClusterTime } from './cluster-time.ts'
 
@@ -34,6 +34,8 @@ export class LeaderClock {
   readonly #heldReads = new Map<MemberId, ConfirmedRead & { readonly term: number }>()
   /** It stays true while the state is lost, because the state's version never falls. */
   #hasOffsets = false
+  /** The state's offsets at the last answer to a read, and an index that covers the entry which has set them. */
+  #answeredOffsets = { offsets: noOffsets, index: 0 }
 
   constructor(options: LeaderClockOptions) {
     this.#options = options
@@ -90,18 +92,26 @@ export class LeaderClock {
   onReadConfirmed(read: ConfirmedRead): void {
     const time = this.#timeForReads()
     if (time === undefined) this.#heldReads.set(read.to, { ...read, term: this.#options.raft.term })
-    else this.#options.answer(read, time)
+    else this.#answer(read, time)
+  }
+
+  /** The confirmed index can be older than the offset, and the reader must apply the entry with that offset too. */
+  #answer({ to, id, index }: ConfirmedRead, time: LogTime): void {
+    const { raft, machine, answer } = this.#options
+    const offsets = machine()?.clocks.offsets
+    if (offsets !== undefined && offsets !== this.#answeredOffsets.offsets)
+      this.#answeredOffsets = { offsets, index: raft.log.commitIndex }
+    answer({ to, id, index: Math.max(index, this.#answeredOffsets.index) }, time)
   }
 
   #answerHeldReads(): void {
-    const { raft, answer } = this.#options
+    const { raft } = this.#options
     const time = this.#timeForReads()
-    for (const [to, { id, term }] of this.#heldReads) {
-      const isOutdated = raft.role !== 'leader' || term !== raft.term
+    for (const [to, read] of this.#heldReads) {
+      const isOutdated = raft.role !== 'leader' || read.term !== raft.term
       if (time === undefined && !isOutdated) continue
       this.#heldReads.delete(to)
-      // The commit index covers the confirmed index, and the entry with the offset too.
-      if (time !== undefined && !isOutdated) answer({ to, id, index: raft.log.commitIndex }, time)
+      if (time !== undefined && !isOutdated) this.#answer(read, time)
     }
   }
 

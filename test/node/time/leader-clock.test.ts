@@ -39,7 +39,7 @@ it("holds only each member's last read until an entry of its term is applied (ru
   clock.advance()
   expect([clock.isStarting, clock.isIdle, clock.time, events]).toEqual([true, false, undefined, []])
   applyOwnEntry()
-  expect(events).toEqual(['counting', 'a 100: index 9 at 5000', 'b 100: index 9 at 5000'])
+  expect(events).toEqual(['counting', 'a 100: index 8 at 5000', 'b 100: index 8 at 5000'])
   expect([clock.isStarting, clock.isIdle, clock.time]).toEqual([false, true, 5000])
 })
 
@@ -65,6 +65,20 @@ it('answers no read until its state has the offset, and then names an index that
   state.clocks = { term: 2, maxOffset: 60_000, offsets: { offset: 60_000, earlier: [] } }
   clock.advance()
   expect(events).toEqual(['b 2: index 10 at 5000'])
+})
+
+it('names an index that has the offset also for a read that was asked for before it moved (rule 23)', () => {
+  const { raft, state, machine, events, clock, applyOwnEntry } = setUp()
+  applyOwnEntry()
+  machine.wall += 60_000
+  raft.log.commitIndex = 10
+  state.clocks = { term: 2, maxOffset: 60_000, offsets: { offset: 60_000, earlier: [] } }
+  clock.advance()
+  clock.onReadConfirmed({ to: 'b', id: 1, index: 9 })
+  raft.log.commitIndex = 12
+  clock.onReadConfirmed({ to: 'c', id: 1, index: 9 })
+  clock.onReadConfirmed({ to: 'b', id: 2, index: 11 })
+  expect(events.slice(1)).toEqual(['b 1: index 10 at 5000', 'c 1: index 10 at 5000', 'b 2: index 11 at 5000'])
 })
 
 it('has no offsets until its state has version 12, and keeps them when the state is lost (rule 21)', () => {
