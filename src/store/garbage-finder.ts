@@ -79,6 +79,19 @@ export class GarbageFinder {
   }
 
   /**
+   * Whether an entry with this log time may make the state refuse a secret by the wall time (rule 23). A secret
+   * that was given under a lower offset is refused before its stored expiry, by the difference of the offsets.
+   */
+  mayRefuseSecret(time: LogTime): boolean {
+    const { tokens, logTime, offsets } = this.#options.appliedState
+    return offsets.earlier.some(({ offset }) => {
+      const stepMs = offsets.offset - offset
+      const expires = stepMs > 0 ? tokens.firstExpiryAfter(logTime + stepMs) : undefined
+      return expires !== undefined && expires <= time + stepMs
+    })
+  }
+
+  /**
    * The log time at which the running restore is aborted unless another step arrives; undefined if no restore
    * is running.
    */

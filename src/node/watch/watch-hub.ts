@@ -188,9 +188,9 @@ export class WatchHub {
   }
 
   /**
-   * Sends progress events and keep-alives, and ends the streams of expired tokens and of a node without a leader. Call this about
-   * every second. `isClosed` is true if the node refuses requests, because it was removed from its cluster,
-   * doubts that it is a member, or has a disputed state.
+   * Sends progress events and keep-alives, and ends the streams of expired tokens and of a node without a
+   * leader. Call this about every second. `isClosed` is true if the node refuses requests, because it was
+   * removed from its cluster, doubts that it is a member, or has a disputed state.
    */
   tick({ hasLeader, isClosed = false }: { readonly hasLeader: boolean; readonly isClosed?: boolean }): void {
     const now = this.#options.clock.monotonic()

@@ -204,6 +204,11 @@ export class TokenTable {
     return expiredSecrets
   }
 
+  /** The earliest expiry of a token or secret that is later than this time. */
+  firstExpiryAfter(time: number): number | undefined {
+    return this.#byExpiry.from(({ expires }) => expires > time).next().value?.expires
+  }
+
   /** Returns the tokens that expire next, among the tokens that no service token has minted. */
   nextToExpire(limit: number): readonly ExpiringToken[] {
     const soonestExpiring: ExpiringToken[] = []

@@ -8,10 +8,19 @@ import { eventually } from '../../../src/testing/eventually.ts'
 import { token as admin, type SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { set } from '../../support/state-fixtures.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { hasKey, hour, setClocks, startAgedCluster, writeExpiring } from './clock-steps.ts'
+import { hasKey, hour, minute, setClocks, startAgedCluster, writeExpiring } from './clock-steps.ts'
 import { soon, startNodes, unlessRefused } from './steps.ts'
 
 const hash = hashSecret('the secret of a job')
+
+const query = {
+  token: hash,
+  store: 'default',
+  prefixes: [],
+  keys: [],
+  values: false,
+  start: { type: 'now' },
+} as const
 
 async function startWithToken(): Promise<SimulatedCluster> {
   const cluster = await startAgedCluster()
@@ -77,19 +86,29 @@ it(
   'a watch ends when the clocks are past the expiry of its token (rule 23)',
   inVirtualTime(async () => {
     await using cluster = await startWithToken()
-    const query = {
-      token: hash,
-      store: 'default',
-      prefixes: [],
-      keys: [],
-      values: false,
-      start: { type: 'now' },
-    } as const
     const stream = await cluster.node('n1').watch(query)
     setClocks(cluster, 8 * hour)
     await delay(3000)
     await cluster.set('n1', 'secret', 'v')
     const events = (await Array.fromAsync(stream)).flat()
     expect(events.map(({ type }) => type).filter((type) => type !== 'progress')).toEqual(['revoked'])
+  }),
+)
+
+it(
+  'an idle cluster ends the stale reads and watches of a token that expires after a step of the clocks (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startWithToken()
+    const node = cluster.node('n1')
+    const events = Array.fromAsync(await node.watch(query))
+    setClocks(cluster, hour - 10_000)
+    await delay(9500)
+    expect(node.state.token(hash)).toBeDefined()
+    await delay(3000)
+    expect(node.state.token(hash)).toBeUndefined()
+    expect((await Promise.race([events, delay(1, [])])).flat().at(-1)).toEqual({ type: 'revoked' })
+    const { lastApplied } = node.state
+    await delay(minute / 2)
+    expect(node.state.lastApplied, 'one entry is enough').toBe(lastApplied)
   }),
 )
