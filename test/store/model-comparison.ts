@@ -27,7 +27,7 @@ function expectSame(found: unknown, expected: unknown, what: string): void {
   const left = toComparable(found)
   const right = toComparable(expected)
   if (isDeepStrictEqual(left, right)) return
-  assert.deepEqual(left, right, undefined)
+  assert.deepEqual(left, right)
   assert.fail(what)
 }
 

@@ -142,7 +142,7 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       model.revision += 1
       return {
         type: 'tokenRotated',
-        ...(overlapEnd === undefined ? {} : { expires: asWallTime(overlapEnd) }),
+        ...(overlapEnd === undefined ? {} : { expires: asWallTime(overlapEnd + model.offset) }),
       }
     }
     case 'removeApp': {
