@@ -21,9 +21,10 @@ import type {
 
 /**
  * How far a read's requested time may lie in the future, in milliseconds. Such a read waits for that time
- * instead of failing, because a client's clock is often slightly ahead of the cluster's.
+ * instead of failing. One second is for a client's clock that is ahead, and one for the cluster's time, which
+ * may be that far behind the voters' clocks (safety rule 23).
  */
-const maxClockSkewMs = 1000
+const maxClockSkewMs = 2000
 
 /**
  * The most keys in one read of the history. LevelDB's writes wait while such a read runs, so the limit keeps
