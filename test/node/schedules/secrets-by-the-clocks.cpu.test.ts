@@ -3,6 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { createService } from '../../../src/service/service.ts'
 import { hashSecret } from '../../../src/service/tokens.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { token as admin, type SimulatedCluster } from '../../support/simulated-cluster.ts'
@@ -110,5 +111,40 @@ it(
     const { lastApplied } = node.state
     await delay(minute / 2)
     expect(node.state.lastApplied, 'one entry is enough').toBe(lastApplied)
+  }),
+)
+
+it(
+  'a read refuses a token at its wall time, before the log has an entry of that time (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startWithToken()
+    setClocks(cluster, hour - 10_000)
+    await delay(9990)
+    expect(await acceptsReads(cluster, ['n1'])).toEqual([true])
+    await delay(20)
+    expect(await acceptsReads(cluster, ['n1'])).toEqual([false])
+  }),
+)
+
+it(
+  'a login gets a new secret after half of the TTL, whatever the offset is (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startAgedCluster()
+    const node = cluster.node('n1')
+    const grants = [{ store: 'default', access: 'read-write' }] as const
+    const minted = { name: 'web', hash, principal: { type: 'component', grants, mint: true } } as const
+    await node.execute({ type: 'mintToken', token: admin, minted }, soon())
+    setClocks(cluster, 8 * hour)
+    const service = createService({ node, limits: { keyBytes: 4096, valueBytes: 1024 } })
+    const isNewAfter = async (ms: number) => {
+      await delay(ms)
+      return (await service.admin.logIn({ minter: 'web', name: 'web:ann', grants, ttl: 20_000 }, soon()))
+        .isNew
+    }
+    expect([await isNewAfter(3000), await isNewAfter(9000), await isNewAfter(2000)]).toEqual([
+      true,
+      false,
+      true,
+    ])
   }),
 )

@@ -110,6 +110,28 @@ describe('a new leader (rule 23)', () => {
     expect(lead()).toBe(150)
   })
 
+  it('continues from the count of a read replica, which has run while all voters were stopped', () => {
+    const { hear, lead } = setUp()
+    hear('b')
+    hear('d', { time: start - 900, timeTerm: 5 })
+    expect(lead()).toBe(-900)
+  })
+
+  it('takes no count of a follower of 0.8.0 for a recent one', () => {
+    const { hear, lead } = setUp()
+    hear('b', { time: start })
+    expect(lead()).toBe(-hour)
+  })
+
+  it('reports its own count, and keeps the offset of its state while that lies within a second', () => {
+    const { time, hear, lead } = setUp()
+    hear('b')
+    lead({ maxOffset: 60_500, offsets: { offset: 60_000, earlier: [] } })
+    expect(time.count).toEqual({ term: 6, time: start - 60_500 })
+    expect(time.nextOffsets()).toEqual({ offset: 60_000, maxOffset: 60_500 })
+    expect(time.wallTimeAheadMs({ offset: 60_000, earlier: [] })).toBe(-500)
+  })
+
   it('uses its own count if it hears no other', () => {
     const { hear, lead } = setUp()
     hear('b', { role: 'leader', time: start - 900, timeTerm: 5 })
@@ -187,6 +209,23 @@ describe('the offsets of an entry (rule 23)', () => {
       expect(time.nextOffsets()).toEqual({ offset: 0, maxOffset: 0 })
     },
   )
+
+  it('follow the clocks as they are now, and not as their statuses found them', () => {
+    const { machine, time, hear, lead } = setUp()
+    hear('b')
+    lead()
+    for (const peer of 'bc') hear(peer, { clock: start + hour, time: start, timeTerm: 6 })
+    machine.elapsedMs += 2000
+    expect(time.nextOffsets()).toEqual({ offset: hour, maxOffset: hour })
+  })
+
+  it("do not take the count of an earlier term, which may be ahead, for this leader's", () => {
+    const { time, hear, lead } = setUp()
+    hear('b')
+    lead()
+    for (const peer of 'bc') hear(peer, { time: start + hour, timeTerm: 3 })
+    expect(time.nextOffsets()).toEqual({ offset: 0, maxOffset: 0 })
+  })
 
   it('are due for an entry of their own when either moves, and after an idle minute', () => {
     const { machine, lines, time, lead } = setUp('a')

@@ -6,6 +6,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { hashSecret } from '../../../src/service/tokens.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { asWallTime } from '../../../src/store/model/times.ts'
+import { decodeBackup, decodeHeader } from '../../../src/store/snapshots/backup-format.ts'
 import {
   bootstrapRecord,
   bytes,
@@ -121,6 +122,15 @@ it('a new login or TTL does not extend the secrets that the clocks have ended (r
     'second',
     'rotated',
   ])
+})
+
+it('the header of a backup has the wall time (rule 23)', async () => {
+  await using testStates = new TestStates()
+  const machine = await open(testStates, 0)
+  await acceptedAt(machine, { log: 1, offset: 2 })
+  const parts = await Array.fromAsync(decodeBackup(machine.state.copies.backup()))
+  const times = parts.flatMap((part) => (part.type === 'header' ? decodeHeader(part.bytes).time : []))
+  expect(times).toEqual([start + 3 * hour])
 })
 
 it('a restore into a cluster with another offset keeps the wall times of keys and tokens (rule 23)', async () => {

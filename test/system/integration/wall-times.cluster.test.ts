@@ -52,16 +52,28 @@ it.each([
     ]
     expect(exactTimes).toEqual([soon, soon, soon])
 
+    const restored = { key: 'restored', value: '', contentType: 'text/plain', expires: soon }
+    await call('/v1/stores/default/restore', { keys: [restored] })
+    expect((await store.getEntry('restored'))?.expires).toEqual(soon)
+
     await delay(1100)
     const between = new Date()
     await delay(1100)
+    expect(await store.getText('fixed', { at: between })).toBe('old')
     await store.set('fixed', 'new')
     await store.revert({ key: 'fixed', to: between })
     expect([await store.getText('fixed'), (await store.getEntry('fixed'))?.expires]).toEqual(['old', soon])
 
+    const events = store.watch({ prefix: 'first' })
     await store.delete('first')
+    let watch = ''
+    for await (const event of events) {
+      watch = JSON.stringify(event)
+      if (event.type === 'delete') break
+    }
     const { lease } = JSON.parse(await call('/v1/leases', { ttl: '1h' }))
     const responses = {
+      watch,
       listing: await call('/v1/stores/default/keys'),
       transaction: await call('/v1/transactions', {
         // biome-ignore lint/suspicious/noThenProperty: it is the name of a transaction's branch
