@@ -75,11 +75,11 @@ export class ClusterTime {
     const { median, counts } = this.#memberClocks
     if (median === undefined) return false
     if (this.count !== undefined) counts.push(this.count)
-    // The lowest count wins, so that one member whose clock runs fast cuts no TTL.
     const recentTimes = counts.filter((count) => count.term >= clocks.term).map(({ time }) => time)
-    const countedTime = recentTimes.length === 0 ? lastTime : Math.min(...recentTimes)
+    const timeByClocks = median - clocks.maxOffset
+    const countedTime = nearestWithin(recentTimes, timeByClocks) ?? lastTime
     // If no process has counted, only the wall clocks know how long the cluster was down.
-    const time = Math.max(lastTime, counts.length === 0 ? median - clocks.maxOffset : countedTime)
+    const time = Math.max(lastTime, counts.length === 0 ? timeByClocks : countedTime)
     if (counts.length === 0 && time - lastTime > maxIdleMs + offsetToleranceMs)
       this.#options.logger.info(
         `all nodes were stopped: by the clocks, ${roundedDuration(time - lastTime)} have passed since the last entry`,
@@ -160,6 +160,18 @@ export class ClusterTime {
   }
 }
 
+/**
+ * Returns the time between the lowest and the highest count that is nearest to the clocks. Every such time is safe,
+ * so the clocks only choose: against a count that is low because its status has waited, and against one that is
+ * high because its machine's uptime runs fast.
+ */
+function nearestWithin(counts: readonly LogTime[], timeByClocks: LogTime): LogTime | undefined {
+  if (counts.length === 0) return undefined
+  return Math.max(Math.min(...counts), Math.min(timeByClocks, Math.max(...counts)))
+}
+
+/** Rounds to seconds, and to minutes or hours from ten of them on. */
 function roundedDuration(ms: number): string {
-  return formatDuration(Math.round(Math.abs(ms) / 1000) * 1000)
+  const unitMs = [3_600_000, 60_000].find((unit) => Math.abs(ms) >= 10 * unit) ?? 1000
+  return formatDuration(Math.round(Math.abs(ms) / unitMs) * unitMs)
 }

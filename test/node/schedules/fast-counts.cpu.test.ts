@@ -9,7 +9,7 @@ import { makeLeader, readWithRetries, startScheduleCluster } from './steps.ts'
 const ttl = 20_000
 
 it(
-  'a new leader continues from the lowest count, so a cut-off member with a fast clock cuts no TTL (rule 23)',
+  'a new leader does not continue from a count that is ahead of the clocks, so a fast machine cuts no TTL (rule 23)',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n2')

@@ -201,6 +201,15 @@ const schedules: Record<string, Schedule> = {
     },
     meanwhile: (cluster) => restart(cluster, 'n1', 'n2'),
   },
+  'a frozen member wakes with a status that has waited for 10 s, while another member has kept counting': {
+    async meanwhile(cluster) {
+      cluster.machine('n3').process.freeze()
+      await delay(1100)
+      await cluster.crash('n2')
+      await delay(10_000)
+      cluster.machine('n3').process.thaw()
+    },
+  },
   'there is no quorum for 15 s': { meanwhile: (cluster) => continueWithCutOffMember(cluster, 15_000) },
   'the leader is frozen for 15 s, and leads again': {
     async meanwhile(cluster) {

@@ -101,13 +101,17 @@ describe('a new leader (rule 23)', () => {
     expect(lead()).toBe(3001)
   })
 
-  it('continues from the lowest recent count, advanced by the age of its status', () => {
+  it.each([
+    ['the lowest count if the clocks are below it', 0, 150],
+    ['the clocks less `maxOffset` if they lie between the counts', -450, 500],
+    ['the highest count if the clocks are above it', -hour, 950],
+  ])('continues from %s, by recent counts and the age of their statuses', (_, maxOffset, first) => {
     const { machine, hear, lead } = setUp()
     hear('b', { role: 'leader', time: start + 900, timeTerm: 5 })
     hear('c', { time: start + 100, timeTerm: 4 })
-    hear('d', { time: start - 5000, timeTerm: 3 })
+    hear('d', { time: start + (maxOffset === 0 ? -5000 : 5000), timeTerm: 3 })
     machine.elapsedMs += 50
-    expect(lead()).toBe(150)
+    expect(lead({ maxOffset })).toBe(first)
   })
 
   it('continues from the count of a read replica, which has run while all voters were stopped', () => {

@@ -44,15 +44,15 @@ export const time: readonly Mutant[] = [
   mutantOf(
     'takes the log time from the clocks although it hears a count',
     file,
-    'counts.length === 0 ? median',
-    'this.count === undefined ? median',
+    'counts.length === 0 ? timeByClocks',
+    'this.count === undefined ? timeByClocks',
     withFaults(['clock jump', 'stale count'], quiet),
   ),
   mutantOf(
     'takes the log time from the clocks although it has a count',
     file,
-    'counts.length === 0 ? median',
-    'true ? median',
+    'counts.length === 0 ? timeByClocks',
+    'true ? timeByClocks',
     withFaults(['clock jump', 'transfer'], { ...quiet, betweenFaultsMs: 200 }),
   ),
   mutantOf(
