@@ -50,3 +50,11 @@ it('names the members of a dispute by the fields, and reads no text beside them'
   ]
   expect(membersInDispute(members)).toEqual(['n1', 'n4'])
 })
+
+it('counts a member that is too far behind as part of its dispute, because it may have the only right state', () => {
+  const { alarms, alarmDetails } = alarmFields([
+    disputeAlarm({ index: 7, members: ['n2'], isTooFarBehind: true }),
+  ])
+  expect(membersInDispute([{ id: 'n1', alarms, alarmDetails }])).toEqual(['n1', 'n2'])
+  expect(membersInDispute([{ id: 'n1', alarms }])).toEqual(['n1', 'n2'])
+})

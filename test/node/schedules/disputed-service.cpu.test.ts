@@ -27,15 +27,18 @@ async function servesWrongValue(nodes: WrongStateCluster, id: string): Promise<b
 }
 
 it(
-  'both sides of a dispute refuse writes and logins without effect, until the third voter decides',
+  'both sides of a dispute refuse writes, logins and watches without effect, until the third voter decides',
   inVirtualTime(async () => {
     await using nodes = await startInDispute()
     const { cluster } = nodes
     const login = { minter: 'login', name: 'user' } as Parameters<Node['logIn']>[0]
+    const query = { store: 'default' } as Parameters<Node['watch']>[0]
     for (const id of ['n1', 'n2']) {
       const node = cluster.node(id)
       await expect(cluster.set(id, 'balance', 'refused')).rejects.toMatchObject(refusal)
       await expect(node.logIn(login, soon())).rejects.toMatchObject(refusal)
+      // Redis's notifications authorize their watch as a stale read, so only the node can refuse it.
+      expect(() => node.watch(query)).toThrow('serves only stale reads')
       expect(node.notReadyReport()?.finding).toMatchObject({ problem: 'states-differ', members: [id] })
       expect(node.diagnosis().map(({ summary }) => summary)).toContain('n3 is down or cut off.')
     }
@@ -147,6 +150,28 @@ it.each([1, 2, 3, 4, 5, 6])('the right voters serve without a pause beside a wro
     }
     expect(await nodes.valueAt('n2')).toBe(right)
   })(),
+)
+
+it(
+  'a dispute waits only three seconds for a running voter that does not decide it',
+  inVirtualTime(async () => {
+    await using nodes = await WrongStateCluster.start()
+    const { cluster } = nodes
+    await nodes.lead('n1')
+    const machine = cluster.node('n3').internals?.machine
+    if (machine === undefined) throw new Error('n3 has no state')
+    const apply = machine.apply.bind(machine)
+    const release = Promise.withResolvers<void>()
+    machine.apply = (...parameters) => release.promise.then(() => apply(...parameters))
+    await nodes.garble('n2')
+    await eventually('the alarm', () => nodes.alarmsOf('n2').length > 0)
+    expect(await servesWrongValue(nodes, 'n2')).toBe(true)
+    await delay(3000)
+    expect(await servesWrongValue(nodes, 'n2')).toBe(false)
+    release.resolve()
+    await cluster.ready()
+    expect(await cluster.get('n2', 'balance')).toBe(right)
+  }),
 )
 
 it(

@@ -95,6 +95,17 @@ async function pay(cluster: SimulatedCluster): Promise<boolean> {
   return status === 'fulfilled'
 }
 
+/** Makes n2 miss another write and then the payment, so that one append brings both. Injects the fault first. */
+async function payWhileCutOff<Result>(cluster: SimulatedCluster, injectFault: () => Result): Promise<Result> {
+  await delay(1000)
+  const result = injectFault()
+  cluster.cutOneWay('n1', 'n2')
+  await write(cluster, 'n1', 'other')
+  expect(await pay(cluster)).toBe(true)
+  cluster.network.heal()
+  return result
+}
+
 /** Waits until the node stops because of a garbled entry, and starts it again, as its supervisor would. */
 async function restartAfterStop(cluster: SimulatedCluster, id: string): Promise<void> {
   const failure = await eventually(`${id} to stop`, () => cluster.failure(id))
@@ -130,6 +141,16 @@ describe('an entry that is garbled on its way to a follower (rule 2)', () => {
       await cluster.crash('n1')
       await cluster.start('n3')
       await expectBalance(cluster, ['n2', 'n3'], right)
+    }),
+  )
+
+  it(
+    'is sent again if it follows an intact entry in the same append',
+    inVirtualTime(async () => {
+      await using cluster = await start()
+      const garbledCount = await payWhileCutOff(cluster, () => garbleOnReceipt(cluster, 'n2'))
+      await expectBalance(cluster, cluster.ids, right)
+      expect([garbledCount(), cluster.failure('n2')]).toEqual([1, undefined])
     }),
   )
 
@@ -175,6 +196,16 @@ describe("an entry that is garbled in a follower's memory (rule 2)", () => {
       await restartAfterStop(cluster, 'n2')
       await cluster.start('n3')
       await expectBalance(cluster, ['n2', 'n3'], right)
+    }),
+  )
+
+  it.each(['before', 'after'] as const)(
+    'is neither saved nor applied if it follows an intact entry, and that happens %s their save',
+    inVirtualTime(async (when) => {
+      await using cluster = await start()
+      await payWhileCutOff(cluster, () => garbleAtSave(cluster, 'n2', when))
+      await restartAfterStop(cluster, 'n2')
+      await expectBalance(cluster, cluster.ids, right)
     }),
   )
 
