@@ -1,7 +1,8 @@
 // The alarms by which a member reports its own problems. Programs decide by an alarm's fields, and only show
 // its text. Nodes of 0.8.0 still read the texts, so each text keeps the beginning that `text-alarms.ts` lists.
 
-import * as Type from './json-schema.ts'
+import type { Alarm as AlarmSchema } from './cluster.ts'
+import type * as Type from './json-schema.ts'
 import { alarmOfText } from './text-alarms.ts'
 
 export type AlarmProblem =
@@ -25,21 +26,8 @@ export type AlarmProblem =
   /** Only the member's log says more. */
   | 'other'
 
-// The schema accepts any problem, so that today's nodes and clients can read the alarms of a later release.
-export const Alarm = Type.Object(
-  {
-    /** A code such as `disputed` or `disk-low`. Later releases may have other codes. */
-    problem: Type.String(),
-    /** The ids of the other members that the alarm concerns. Absent if there is none. */
-    members: Type.Optional(Type.Array(Type.String())),
-    /** The alarm for a person. Its wording may change. */
-    text: Type.String(),
-  },
-  { title: 'Alarm', description: 'A problem that a member reports about itself' },
-)
-
 /** An alarm as a peer or a client gets it, which may have a problem of a later release. */
-export type ReceivedAlarm = Type.Static<typeof Alarm>
+export type ReceivedAlarm = Type.Static<typeof AlarmSchema>
 
 export type Alarm = Type.Replaced<ReceivedAlarm, { problem: AlarmProblem }>
 

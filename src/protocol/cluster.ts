@@ -1,11 +1,23 @@
 // The responses about the cluster, its members and their health.
 
-import { Alarm } from './alarms.ts'
 import { Finding } from './diagnosis.ts'
 import * as Type from './json-schema.ts'
 import { UpgradeDescription } from './upgrade.ts'
 
 const Count = Type.Integer({ minimum: 0 })
+
+// The schema accepts any problem, so that today's nodes and clients can read the alarms of a later release.
+export const Alarm = Type.Object(
+  {
+    /** A code such as `disputed` or `disk-low`. Later releases may have other codes. */
+    problem: Type.String(),
+    /** The ids of the other members that the alarm concerns. Absent if there is none. */
+    members: Type.Optional(Type.Array(Type.String())),
+    /** The alarm for a person. Its wording may change. */
+    text: Type.String(),
+  },
+  { title: 'Alarm', description: 'A problem that a member reports about itself' },
+)
 
 const Load = Type.Object(
   {
