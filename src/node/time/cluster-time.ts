@@ -77,7 +77,9 @@ export class ClusterTime {
     if (this.count !== undefined) counts.push(this.count)
     const recentTimes = counts.filter((count) => count.term >= clocks.term).map(({ time }) => time)
     const timeByClocks = median - clocks.maxOffset
-    const countedTime = nearestWithin(recentTimes, timeByClocks) ?? lastTime
+    // Before the first entry with offsets, the state can tell neither a stale count nor clocks that were set.
+    // Only the lowest count is safe then.
+    const countedTime = nearestWithin(recentTimes, clocks.term === 0 ? lastTime : timeByClocks) ?? lastTime
     // If no process has counted, only the wall clocks know how long the cluster was down.
     const time = Math.max(lastTime, counts.length === 0 ? timeByClocks : countedTime)
     if (counts.length === 0 && time - lastTime > maxIdleMs + offsetToleranceMs)

@@ -114,6 +114,13 @@ describe('a new leader (rule 23)', () => {
     expect(lead({ maxOffset })).toBe(first)
   })
 
+  it('continues from the lowest count while its entries have no offsets, because a stale count qualifies then', () => {
+    const { hear, lead } = setUp()
+    hear('b', { time: start - 15_000, timeTerm: 5 })
+    hear('c', { time: start, timeTerm: 3 })
+    expect(lead(noClocks)).toBe(-15_000)
+  })
+
   it('continues from the count of a read replica, which has run while all voters were stopped', () => {
     const { hear, lead } = setUp()
     hear('b')
