@@ -148,3 +148,22 @@ it(
     ])
   }),
 )
+
+it(
+  'an idle cluster ends the stale reads of a replaced secret that was given between steps of the clocks (rule 23)',
+  inVirtualTime(async () => {
+    await using cluster = await startWithToken()
+    const node = cluster.node('n1')
+    setClocks(cluster, 5 * minute)
+    await delay(3000)
+    const rotation = { name: 'job', hash: hashSecret('the next secret'), overlap: 20 * minute }
+    await node.execute({ type: 'rotateToken', token: admin, ...rotation }, soon())
+    setClocks(cluster, 15 * minute)
+    await delay(3000)
+    setClocks(cluster, 25 * minute - 13_000)
+    await delay(9500)
+    expect(node.state.token(hash)).toBeDefined()
+    await delay(3000)
+    expect(node.state.token(hash)).toBeUndefined()
+  }),
+)
