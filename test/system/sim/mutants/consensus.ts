@@ -106,18 +106,29 @@ export const consensus: readonly Mutant[] = [
     'else if (this.#hasCommittedInTerm) this.#options.answerRead(read, this.#log.commitIndex)',
     withFaults(['freeze in a round']),
   ),
-  mutantOf(
-    'reads before the first commit of the term',
-    'raft/leadership.ts',
-    'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
-    'else if (this.#log.commitIndex > 0) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
-    withFaults(['crash', 'depose', 'heal links', 'slow disk'], {
+  {
+    name: 'reads before the first commit of the term',
+    edits: [
+      {
+        file: 'raft/leadership.ts',
+        find: 'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
+        replace:
+          'else if (this.#log.commitIndex > 0) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
+      },
+      // A leader holds its answers until it counts the time. That wait hides the bug, because the readers catch up.
+      {
+        file: 'node/time/leader-clock.ts',
+        find: 'state?.lastAppliedTerm === raft.term',
+        replace: 'state !== undefined',
+      },
+    ],
+    focus: withFaults(['crash', 'depose', 'heal links', 'slow disk'], {
       keys: ['a'],
       counters: [],
       thinkTimeMs: 5,
       delay: { min: 5, max: 15 },
     }),
-  ),
+  },
   mutantOf(
     'lets a read join a round that was sent before it came',
     'raft/read-rounds.ts',
