@@ -108,7 +108,10 @@ it(
     await sleep(40_000)
     expect(cluster.node(member).notReadyReasons()).not.toEqual([])
     await sleep(320_000)
-    expect([scene.transfers(), cluster.node(member).notReadyReasons()]).toEqual([5, []])
+    expect([scene.transfers(), scene.isInstalled()]).toEqual([5, true])
+    // Even an idle cluster has logged entries since the snapshot, and they need the slow link too.
+    await sleep(90_000)
+    expect(cluster.node(member).notReadyReasons()).toEqual([])
   }),
 )
 

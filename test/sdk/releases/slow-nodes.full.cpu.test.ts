@@ -18,6 +18,8 @@ const releases = {
   '0.7.7': await importReleasedSdk('0.7.7'),
   '0.8.0': await importReleasedSdk('0.8.0'),
 }
+/** The releases run one after the other in the same virtual time. */
+const limitMinutes = 2 * Object.keys(releases).length
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
 const seedCount = Number(process.env['TRIVET_SEEDS'] ?? 5)
 
@@ -25,12 +27,12 @@ it.each(Array.from({ length: seedCount }, (_, n) => firstSeed + n))(
   'on a slow node, about as many calls succeed as with any release: seed %i',
   inVirtualTime(async (seed: number) => {
     expect(await findLoss(today, releases, generateService(seed, 'a slow node'))).toBeUndefined()
-  }),
+  }, limitMinutes),
 )
 
 it.each(Array.from({ length: 6 * seedCount }, (_, n) => firstSeed + n))(
   'with busy keys on a slow node, about as many calls succeed as with any release: seed %i',
   inVirtualTime(async (seed: number) => {
     expect(await findLoss(today, releases, generateService(seed, 'busy keys'))).toBeUndefined()
-  }),
+  }, limitMinutes),
 )
