@@ -206,6 +206,15 @@ export const BackupRestored = Type.Object(
       }),
     ),
     tokenCount: Type.Optional(Type.Integer({ minimum: 0, description: 'The number of all these tokens' })),
+    leftOutTokens: Type.Optional(
+      Type.Array(Type.String(), {
+        description:
+          "The names of up to 1,000 tokens that were not restored: the backup's admins, and the tokens that they have minted",
+      }),
+    ),
+    leftOutTokenCount: Type.Optional(
+      Type.Integer({ minimum: 0, description: 'The number of all these tokens' }),
+    ),
   },
   { title: 'Restored' },
 )

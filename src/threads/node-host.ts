@@ -15,7 +15,7 @@ import type {
   StaleReadLimits,
   WatchQuery,
 } from '../node/node-api.ts'
-import { reportOf, type WaitOptions } from '../node/node-api.ts'
+import { type RestoreOptions, reportOf, type WaitOptions } from '../node/node-api.ts'
 import type { ResolvedAuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { unpooledCopy } from '../runtime/bytes.ts'
@@ -363,7 +363,7 @@ export class NodeHost {
        * with a `restoreAwaitingChunk` message, and the client thread answers by calling `chunk`.
        */
       restore: (
-        { stream: restoreId, ...options }: { stream: StreamId; id: string; token: string },
+        { stream: restoreId, ...options }: { stream: StreamId } & Omit<RestoreOptions, 'signal'>,
         id: number,
       ) => node.restore(this.#requestChunks(restoreId), { ...options, signal: this.#newAbortSignal(id) }),
       chunk: ({

@@ -251,7 +251,7 @@ it.each(['0.1.0-first', '0.1.0', ...releasesSince('0.2.0').map((release) => `${r
   async (name) => {
     await using cluster = await startCluster({ nodes: 1 })
     const body = await readFile(join(fixtures, `${name}.backup`))
-    const { json } = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore', {
+    const { json } = await ask(cluster.endpoints[0] ?? '', 'POST', '/v1/restore?withAdmins=true', {
       token: cluster.token,
       body,
     })

@@ -8,7 +8,7 @@ import { defaultContentType, headers } from '../../protocol/rest.ts'
 import { sendContinueIfExpected, stopBodyTimer } from '../http/body.ts'
 import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
-import { closedObject } from '../schemas/fields.ts'
+import { closedObject, optionalFlag } from '../schemas/fields.ts'
 import { ReadQuery } from '../schemas/keys.ts'
 import { binaryContent } from '../schemas/openapi.ts'
 
@@ -43,15 +43,18 @@ export const backupRoutes = [
     rule: { requiredAccess: 'admin', authorizationMode: 'write' },
     operationId: 'restoreBackup',
     summary: 'Restore a backup atomically into a cluster without keys',
+    query: closedObject({
+      withAdmins: optionalFlag("Also restore the backup's admin tokens, even those that were revoked since"),
+    }),
     handlerReadsBody: true,
     resultSchema: BackupRestored,
     openApi: { headers: [], body: binaryContent('The response of GET /v1/backup') },
-    handler: async ({ service, permit, request, response }) => {
+    handler: async ({ service, permit, query, request, response }) => {
       sendContinueIfExpected(request.raw)
       // The upload gets no time limit, because a backup is as large as the cluster's data. Its size needs no
       // limit either, because the restore processes it chunk by chunk.
       stopBodyTimer(request.raw)
-      const restoreResult = await service.admin.restore(permit, chunksOf(request.raw))
+      const restoreResult = await service.admin.restore(permit, chunksOf(request.raw), query)
       response.revision = restoreResult.revision
       return restoreResult
     },

@@ -121,7 +121,7 @@ describe('backup and restore', () => {
   })
 
   it('restores the same keys, values, types, revisions and expiries through any node', async () => {
-    const answer = await asAdmin(target, other)('POST', '/v1/restore', backup, bytes)
+    const answer = await asAdmin(target, other)('POST', '/v1/restore?withAdmins=true', backup, bytes)
     expect(answer).toMatchObject({
       status: 200,
       json: {
@@ -180,7 +180,11 @@ it('a backup token may download backups and do nothing else, and still works aft
     nodes: 1,
     bootstrapRecord: bootstrapRecordOf(other),
   })
-  await asAdmin(target, other)('POST', '/v1/restore', body, { 'content-type': 'application/octet-stream' })
+  const restored = await asAdmin(target, other)('POST', '/v1/restore', body, {
+    'content-type': 'application/octet-stream',
+  })
+  expect(restored.json).toMatchObject({ tokens: ['metrics', 'minter', 'nightly'], leftOutTokens: ['admin'] })
+  expect(await asAdmin(target, secret)('GET', '/v1/me')).toMatchObject({ status: 401 })
   expect(await asAdmin(target, nightly)('GET', '/v1/backup')).toMatchObject({ status: 200 })
   await target.cluster.stop('n1')
   await target.cluster.start('n1')

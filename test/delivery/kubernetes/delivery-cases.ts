@@ -2,13 +2,13 @@
 // rotation, and with object storage.
 
 import assert from 'node:assert/strict'
-import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect } from '../../../src/sdk/index.ts'
 import { run, say, until, words } from './commands.ts'
 import type { Installation } from './installation.ts'
-import { chart, releases, root } from './places.ts'
+import { chart, releases } from './places.ts'
 import { assignedId, assignUserIds, startStorage } from './platform.ts'
 
 /**
@@ -150,8 +150,8 @@ export async function storage(trivet: Installation): Promise<void> {
   assert.match(kept, /^(.*Z\.backup\n){2}$/)
   say(kept)
 
-  // The first restore renames the new admin token, so the second loses a token that is not named `admin`.
-  for (const lostName of ['admin', 'admin-2']) {
+  // The second restore takes a backup of a cluster that was itself restored.
+  for (const loss of ['first', 'second']) {
     const lostAdmin = await trivet.secret('admin')
     await trivet.helm`uninstall trivet`
     await trivet.untilNoPods()
@@ -165,37 +165,21 @@ export async function storage(trivet: Installation): Promise<void> {
       new Uint8Array(1024 * 1024).fill(11),
     )
     say('the service has registered again by itself')
-    assert.equal(await endAdminSecrets(trivet, lostAdmin), lostName)
-    await trivet.backUp(`after-${lostName}`)
+    await expectOnlyNewAdmin(trivet, lostAdmin)
+    await trivet.backUp(`after-${loss}`)
   }
 }
 
-/** Revokes the old admin token by the steps and the command of the manual. Returns its name. */
-async function revokeOldAdmin(trivet: Installation): Promise<string> {
-  await using admin = await trivet.admin()
-  const ownName = (await admin.me()).principal.name
-  const list = await trivet.exec('trivet-0', 'trivet token list')
-  const adminNames = Array.from(list.matchAll(/^(\S+) +admin /gm), ([, name]) => name)
-  const name = adminNames.find((one) => one !== ownName) ?? ''
-  const page = await readFile(join(root, 'docs/kubernetes.md'), 'utf8')
-  const [, command = 'false'] = /revoke the old admin token.*`(trivet token revoke .*?)`/.exec(page) ?? []
-  await trivet.exec('trivet-0', command.replace('NAME', name))
-  return name
-}
-
-/**
- * After a restore, follows the recipes that invalidate the admin secrets of both the lost and the current
- * Secret. Returns the name of the lost token.
- */
-async function endAdminSecrets(trivet: Installation, lost: string): Promise<string> {
+/** Checks that a restore has left out the admin of the lost Secret, and rotates that of the current Secret. */
+async function expectOnlyNewAdmin(trivet: Installation, lost: string): Promise<void> {
   const former = await trivet.secret('admin')
-  assert.equal(await trivet.statusOf(lost), 200)
-  const lostName = await revokeOldAdmin(trivet)
+  assert.deepEqual([await trivet.statusOf(lost), await trivet.statusOf(former)], [401, 200])
+  const list = await trivet.exec('trivet-0', 'trivet token list')
+  assert.deepEqual(list.match(/^\S+(?= +admin )/gm), ['admin'])
+  say(list)
   const admin = (await trivet.exec('trivet-0', 'trivet token rotate --self')).trim()
   await trivet.kubectl`patch secret trivet -p ${JSON.stringify({ stringData: { admin } })}`
   await trivet.kubectl`rollout restart statefulset/trivet`
   await trivet.rollout()
-  assert.deepEqual([await trivet.statusOf(lost), await trivet.statusOf(former)], [401, 401])
-  say(await trivet.exec('trivet-0', 'trivet token list'))
-  return lostName
+  assert.deepEqual([await trivet.statusOf(former), await trivet.statusOf(admin)], [401, 200])
 }

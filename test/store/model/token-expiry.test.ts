@@ -143,13 +143,18 @@ it('a restore into a cluster with another offset keeps the wall times of keys an
   const timing = { queue: 0, forward: 0, fsync: 0, quorum: 0, apply: 0 }
   await restoreBackup(
     source.state.copies.backup(),
-    { id: 'restore', token: admin },
+    { id: 'restore', token: admin, withAdmins: false },
     {
       async execute(command) {
         const [outcome = { type: 'done' }] = await target.runAt(start + 3 * hour, command)
         return { outcome, revision: target.state.revision, timing }
       },
-      state: { stores: () => catalog.stores(), apps: () => catalog.apps(), list: reads.list },
+      state: {
+        stores: () => catalog.stores(),
+        apps: () => catalog.apps(),
+        list: reads.list,
+        token: (hash) => catalog.token(hash),
+      },
       clusterTime: async () => asWallTime(start + 2 * hour),
       clock: realClock,
     },
