@@ -150,8 +150,8 @@ it("the rotation command in docs/kubernetes.md can be repeated, and replaces the
   const afterLeak = await rotate(recipe.replace(/ --overlap \S+/, ''))
   expect(await statusOf(inSecret)).toBe(401)
   expect(await statusOf(afterLeak)).toBe(200)
-  // The backup's admin secret is still valid, as the manual warns.
-  expect(await statusOf(admin)).toBe(200)
+  // The restore has left out the backup's admin.
+  expect(await statusOf(admin)).toBe(401)
 })
 
 describe("the Kubernetes setup job, which installs the backup token's secret", () => {
