@@ -55,6 +55,8 @@ export type ProblemCode =
   /** A member has raised an alarm that has no code of its own. */
   | 'alarm'
   | 'catching-up'
+  /** A token works as before, although its line in the configuration file was removed or changed. */
+  | 'tokens-differ'
 
 type StepAction =
   /** Do nothing, and check again later. */

@@ -22,7 +22,10 @@ export const clusterRoutes = [
     summary: 'The cluster as this node sees it, with or without a leader',
     resultSchema: ClusterDescription,
     handler: async ({ service: { status }, permit }) => {
-      const [cluster, nearLimits] = await Promise.all([status.cluster(), status.nearLimits(permit.token)])
+      const [cluster, nearLimits] = await Promise.all([
+        status.clusterFor(permit.token),
+        status.nearLimits(permit.token),
+      ])
       return nearLimits.length === 0 ? cluster : { ...cluster, nearLimits }
     },
   }),

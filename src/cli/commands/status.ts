@@ -160,7 +160,14 @@ export function findingsToShow(
       problem !== 'member-down' || !members.every((id) => membersWithOwnFinding.has(id)),
   )
   const secondClusterFindings = selfReportedFindings.filter(({ problem }) => problem === 'second-cluster')
-  const allFindings = [...secondClusterFindings, ...bestViewFindings, ...selfReportedFindings]
+  // Each node compares only its own file with the tokens.
+  const tokenFindings = otherFindings.filter(({ problem }) => problem === 'tokens-differ')
+  const allFindings = [
+    ...secondClusterFindings,
+    ...bestViewFindings,
+    ...selfReportedFindings,
+    ...tokenFindings,
+  ]
   return allFindings.filter(
     (finding, index) => allFindings.findIndex(({ summary }) => summary === finding.summary) === index,
   )

@@ -13,6 +13,7 @@ import { type Directory, readDirectory } from './directory.ts'
 import { finalCheck } from './final-check.ts'
 import { Fleet } from './fleet.ts'
 import { servingCluster } from './health.ts'
+import { type ClusterCatalog, editsCatalog } from './ignored-edits.ts'
 import { scratchDirectory, shippedFile } from './local.ts'
 import { type Plan, plan } from './plan.ts'
 import { paths } from './sent-files.ts'
@@ -77,6 +78,9 @@ async function situationOf(
   const machines = await fleet.inspect(directory)
   const ids: Situation['release']['ids'] = {}
   for (const { arch } of machines) if (arch !== undefined) ids[arch] ??= await release.idFor(arch)
+  const survey = await fleet.settledSurvey()
+  const needsCatalog =
+    servingCluster(survey) !== undefined && machines.some((one) => editsCatalog(one, directory.configText))
   return {
     wishes,
     directory,
@@ -87,9 +91,16 @@ async function situationOf(
       [paths.backupTimer]: shippedFile('trivet-backup.timer'),
     },
     machines,
-    survey: await fleet.settledSurvey(),
+    survey,
+    catalog: needsCatalog ? await catalogOf(fleet) : undefined,
     now: Date.now(),
   }
+}
+
+async function catalogOf(fleet: Fleet): Promise<ClusterCatalog> {
+  const { stores } = await fleet.administer({ path: '/v1/stores' })
+  const { tokens } = await fleet.administer({ path: '/v1/tokens' })
+  return { stores, tokens }
 }
 
 async function readFiles(options: DeployOptions): Promise<Directory> {

@@ -5,6 +5,7 @@ import type { Release } from './archive.ts'
 import type { Directory } from './directory.ts'
 import type { Machine } from './facts.ts'
 import { type Survey, servingCluster } from './health.ts'
+import type { ClusterCatalog } from './ignored-edits.ts'
 import type { Architecture } from './node-binary.ts'
 
 /** What the operator asks for with flags. */
@@ -32,6 +33,8 @@ export type Situation = {
   readonly backupUnits: Readonly<Record<string, string>>
   readonly machines: readonly Machine[]
   readonly survey: Survey
+  /** Fetched only if the run edits stores or tokens, and the cluster serves. */
+  readonly catalog?: ClusterCatalog | undefined
   /** In milliseconds since the epoch. */
   readonly now: number
   /** Whether the steps have run. What every run would repeat, such as a renewal, then counts as done. */

@@ -15,7 +15,19 @@ export function reloadWarnings(
 
 /** Leaves out what SIGHUP loads and what only a bootstrap reads, so that a new setting warns by default. */
 function settingsReadAtStart(config: ClusterConfig, id: string): object {
-  const { path, log, logins, newKeys, cluster, stores, tokens, foundingErrors, nodes, ...settings } = config
+  const {
+    path,
+    log,
+    logins,
+    newKeys,
+    cluster,
+    stores,
+    tokens,
+    listedTokens,
+    foundingErrors,
+    nodes,
+    ...settings
+  } = config
   const { http, p2p, peer, data, listen } = nodes.find((node) => node.id === id) ?? {}
   // An address is one setting in the file, so its host and port are compared together.
   const addresses = Object.entries(listen ?? {}).map(([name, address]) => [name, JSON.stringify(address)])

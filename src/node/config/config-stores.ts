@@ -23,6 +23,7 @@ import {
   truePattern,
   valueIfWithinBounds,
 } from './config-reader.ts'
+import type { ListedToken } from './listed-tokens.ts'
 
 const minSecretLength = 32
 const maxStoresOrTokens = 10_000
@@ -107,12 +108,15 @@ export type ClusterSecret =
 
 const tokenFields = ['name', 'admin', 'monitor', 'stores', 'mint', 'app', 'user', 'bot', 'secret'] as const
 
-/** Returns the valid tokens, and reports an error to `reader` for each invalid token. */
+/**
+ * Returns the valid tokens, and in `listedTokens` every token that has a name. Reports an error to `reader` for
+ * each invalid token.
+ */
 export function readTokens(
   reader: ConfigReader,
   field: ConfigValue,
   stores: readonly StoreDefinition[],
-): readonly Token[] {
+): { readonly tokens: readonly Token[]; readonly listedTokens: readonly ListedToken[] } {
   const items = reader.isPresent(field) ? (reader.items(field) ?? []) : []
   if (items.length > maxStoresOrTokens)
     reader.addError(field, `expected at most ${maxStoresOrTokens} tokens, found ${items.length}`)
@@ -120,6 +124,7 @@ export function readTokens(
   const pathsByName = new Map<string, string>()
   const pathsByHash = new Map<string, string>()
   const tokens: Token[] = []
+  const listedTokens: ListedToken[] = []
   for (const item of items) {
     const fields = reader.fields(item, tokenFields)
     if (fields === undefined) continue
@@ -132,10 +137,11 @@ export function readTokens(
     })
     reportDuplicate(reader, fields.name, 'name', pathOfEarlierDuplicate(pathsByName, name, item))
     reportDuplicate(reader, fields.secret, 'secret', pathOfEarlierDuplicate(pathsByHash, hash, item))
-    if (name !== undefined && hash !== undefined && principal !== undefined)
-      tokens.push({ name, hash, principal })
+    if (name === undefined) continue
+    listedTokens.push({ name, hash, principal })
+    if (hash !== undefined && principal !== undefined) tokens.push({ name, hash, principal })
   }
-  return tokens
+  return { tokens, listedTokens }
 }
 
 /** Reads the cluster's own secret, from which node keys are derived. It is never stored. */

@@ -54,6 +54,11 @@ export class Catalog {
     return this.#appliedState.tokens.byName(name)?.hash
   }
 
+  /** Whether the cluster would have no admin, now or later, without this token. */
+  isLastAdmin(token: Token): boolean {
+    return this.#appliedState.tokens.isLastAdmin(token)
+  }
+
   loginsOf(minter: string): readonly TokenRow[] {
     return this.#appliedState.tokens.loginsOf(minter)
   }

@@ -59,6 +59,15 @@ async function readme(): Promise<void> {
   await run(`find /machines/1/{etc,opt,usr/local,var/lib} -name 'trivet*'`, /^$/)
 }
 
+/** Adds a token to the file and takes it out again. Each edit needs its command first. */
+async function editTokens(): Promise<void> {
+  const line = '  - { name: watcher, monitor: true }'
+  await fails(`sed -i '/^tokens:/a\\${line}' cluster/cluster.yml && ${deploy}`, /trivet token create watcher/)
+  await run(`trivet token create watcher --monitor > /dev/null && ${deploy}`, /reload n1/)
+  await fails(`sed -i /watcher/d cluster/cluster.yml && ${deploy}`, /trivet token revoke watcher/)
+  await run(`trivet token revoke watcher && ${deploy}`, /reload n1/)
+}
+
 async function changes(): Promise<void> {
   await prepareCloud()
   await run(`${deploy} --backup n2`, healthy)
@@ -70,6 +79,7 @@ async function changes(): Promise<void> {
     await withoutRestart(async () => {
       await fails(`echo 'log: { levl: warn }' >> cluster/cluster.yml && ${deploy}`, /levl/)
       await run(`sed -i s/levl/level/ cluster/cluster.yml && ${deploy}`, /reload n1/)
+      await editTokens()
       const serial = () =>
         run('openssl s_client -connect 10.0.0.3:7001 2> /dev/null | openssl x509 -noout -serial')
       const before = await serial()

@@ -86,6 +86,7 @@ describe('a valid configuration', () => {
       },
       stores: [{ name: 'default' }],
       tokens: [],
+      listedTokens: [],
       foundingErrors: [],
       newKeys: [],
       limits: { keyBytes: 4_096, valueBytes: 4_194_304, bodyBytes: 8_388_608, atomicKeys: 100_000 },
