@@ -6,10 +6,10 @@ import {
   encodedSubjectPlaceholder,
   fillInSubject,
   hasSubjectPlaceholder,
+  isReservedSubject,
   subjectPlaceholder,
 } from '../../node/config/subject-prefixes.ts'
 import { loginLimits } from '../../protocol/login.ts'
-import { lockKeyMarker } from '../../protocol/undo.ts'
 import { maxNameLength } from '../../store/model/names.ts'
 import type { Grant } from '../../store/model/tokens.ts'
 import type { Claims } from './claims.ts'
@@ -66,7 +66,7 @@ function subjectOf({ sub }: Claims, grants: readonly Grant[]): string {
     throw new Error(
       `the subject ${printableJson(sub)} could leave its prefix: use ${encodedSubjectPlaceholder} in the rule`,
     )
-  if (grants.some(hasSubjectPlaceholder) && (sub === '.' || sub === '..' || `/${sub}/` === lockKeyMarker))
+  if (grants.some(hasSubjectPlaceholder) && isReservedSubject(sub))
     throw new Error(`the subject ${printableJson(sub)} could leave its prefix`)
   return sub
 }
