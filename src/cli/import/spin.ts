@@ -48,8 +48,8 @@ export async function* spinRows(
     return
   }
   if (regularFileStats === undefined && usesWal(firstBytes))
-    losses.warnings.push(
-      'The database has a write-ahead log, which a pipe does not carry, so its latest changes may be missing: name the file instead.',
+    losses.unreadParts.push(
+      "any changes in the database's write-ahead log (name the file instead of piping it)",
     )
   const directory = await mkdtemp(join(tmpdir(), 'trivet-import-'))
   try {

@@ -1,4 +1,4 @@
-// Tests that an import refuses a real Redis replica that is cut off from its primary.
+// Tests that an import from a real Redis server refuses to leave out keys, and refuses a replica that is cut off.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,21 +14,23 @@ import { freePorts } from '../../support/ports.ts'
 const { server, client } = await fakeStore()
 const failed = (text: string) => ({ status: 1, stderr: expect.stringContaining(text) })
 
-async function startRedis(keyCount: number) {
+async function startRedis(keyCount: number, settings: readonly string[] = []) {
   const port = await freePorts(1)
-  const args = ['--port', `${port}`, '--bind', '127.0.0.1', '--save', '']
+  const args = ['--port', `${port}`, '--bind', '127.0.0.1', '--save', '', ...settings]
   const child = spawn('redis-server', args, { cwd: await temporaryDirectory(), stdio: 'ignore' })
   onTestFinished(() => void child.kill('SIGKILL'))
   await once(child, 'spawn')
   await eventually(async () => expect(await isReachable(`http://127.0.0.1:${port}`)).toBe(true))
   const redis = new Redis({ host: '127.0.0.1', port })
   onTestFinished(() => redis.disconnect())
-  await redis.mset(Object.fromEntries(Array.from({ length: keyCount }, (_, at) => [`k${at}`, ''])))
+  if (keyCount > 0)
+    await redis.mset(Object.fromEntries(Array.from({ length: keyCount }, (_, at) => [`k${at}`, ''])))
   const env = { TRIVET_ENDPOINTS: server.url, TRIVET_TOKEN: 'secret' }
   return {
     redis,
     cutOff: async () => redis.replicaof('127.0.0.1', await freePorts(1)),
-    importAs: (user = '') => trivetHere(['import', `redis://${user}127.0.0.1:${port}`], { env }),
+    importAs: (user = '', tail = '/0') =>
+      trivetHere(`import redis://${user}127.0.0.1:${port}${tail}`.split(' '), { env }),
   }
 }
 
@@ -44,6 +46,38 @@ it('refuses a replica that is cut off, and names a way on that works', async () 
   await redis.replicaof('NO', 'ONE')
   for (const user of ['', 'reader:word@'])
     expect(await importAs(user)).toMatchObject({ status: 0, stdout: 'set 1 key in default\n' })
+})
+
+it('writes nothing if it would leave out a key, and names all that --allow-loss then accepts', async () => {
+  const { redis, importAs } = await startRedis(2500)
+  await client.store('default').deleteRange({ all: true })
+  await redis.multi().hset('h', 'a', 1).select(3).set('other', 1).exec()
+  const loss = '1 key of the type hash, 1 key in database 3 ('
+  for (const tail of ['', ' --dry-run']) expect(await importAs('', tail)).toMatchObject(failed(loss))
+  expect(await importAs()).toMatchObject(failed('1 key of the type hash: pass --allow-loss'))
+  expect((await client.store('default').count()).count).toBe(0)
+  expect(await importAs('', '/3')).toMatchObject({ status: 0, stderr: '' })
+  expect(await importAs('', ' --allow-loss')).toEqual({
+    status: 0,
+    stdout: 'set 2500 keys in default; skipped: 1 hash\n',
+    stderr: expect.stringContaining(loss),
+  })
+})
+
+it('needs a database in the URL only if others have keys, or Redis does not tell', async () => {
+  const { redis, importAs } = await startRedis(1)
+  await redis.call('ACL', 'SETUSER', 'reader', 'on', '>word', '~*', '+@read')
+  expect(await importAs('', '')).toMatchObject({ status: 0, stderr: '' })
+  expect(await importAs('reader:word@', '')).toMatchObject(failed('such as /0'))
+})
+
+it('needs --allow-loss for a primary of a Redis Cluster, also if INFO is refused', async () => {
+  const busPort = `${await freePorts(1)}`
+  const { redis, importAs } = await startRedis(0, ['--cluster-enabled', 'yes', '--cluster-port', busPort])
+  await redis.call('ACL', 'SETUSER', 'reader', 'on', '>word', '~*', '+@read')
+  for (const user of ['', 'reader:word@'])
+    expect(await importAs(user)).toMatchObject(failed('the other primaries'))
+  expect(await importAs('', ' --allow-loss')).toMatchObject({ status: 0 })
 })
 
 it('fails if the replica is cut off during the import', async () => {
