@@ -31,7 +31,7 @@ export function addApplyCommand(program: Command): void {
     .option('--allow-empty-prefix', 'let --prune work on the whole store')
     .option('--check', 'write nothing, and exit with 4 if there is a difference')
     .option('--hide-values', 'print no values, even on a terminal or with --json')
-    .option('--yes', 'do not ask, and refuse deletes that it warns of')
+    .option('--yes', 'do not ask, and refuse suspicious deletes, conflict markers and pointers of Git LFS')
     .summary('make the keys under a prefix equal to a directory or file')
     .description(
       'Shows the difference, asks, and writes it in one transaction of at most 1,000 keys. If somebody changes one of the keys ' +

@@ -3,14 +3,14 @@
 // value.
 
 import { parseEnv } from 'node:util'
-import { duplicateNameChecker, LineError, type WarnAtLine } from './fields.ts'
+import { duplicateNameChecker, LineError } from './fields.ts'
 import { requireMemory } from './memory.ts'
 
 /** The measured heap overhead of one variable, in bytes, in addition to its text. */
 const variableOverheadBytes = 250
 
 /** Parses a `.env` file, whose lines must end with LF. Throws a `LineError` or a `SourceTooLargeError`. */
-export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<string, string> {
+export function dotenvFields(text: string): ReadonlyMap<string, string> {
   const statementPattern =
     /[^\S\n]*(?:#[^\n]*|(?:export[ \t]+)?([\p{L}\p{N}_./-]+)[ \t]*=([ \t]*)(?:("[^"]*"|'[^']*'|`[^`]*`)[ \t]*(?:#[^\n]*)?|([^\n]*)))?(?:\n|$)/uy
   const fields = new Map<string, string>()
@@ -24,7 +24,6 @@ export function dotenvFields(text: string, warnAtLine: WarnAtLine): ReadonlyMap<
     checkForWrappedBase64(
       { previousUnquotedValue: previousUnquotedValue, statement: statementText.trim() },
       line,
-      warnAtLine,
     )
     previousUnquotedValue = unquotedValue?.trim() ?? ''
     if (name !== undefined) {
@@ -52,25 +51,21 @@ function checkForWrappedBase64(
     statement,
   }: { readonly previousUnquotedValue: string; readonly statement: string },
   line: number,
-  warnAtLine: WarnAtLine,
 ): void {
   const [, name, padding] = /^([\w/-]+)(=+)$/.exec(statement) ?? []
   if (name === undefined || !/^[\w+/-]{60}$/.test(previousUnquotedValue.slice(-60))) return
-  const advice = 'the base64 of the line before: join the lines, or write NAME="" for an empty variable'
   if (padding === '=') {
     // `NAME=` is also a normal empty variable, so check whether the name could really be the end of base64.
     // With one `=` of padding, the last group has three characters, and the third ends in two zero bits.
     const couldEndBase64 = name.length % 4 === 3 && /[AEIMQUYcgkosw048]$/.test(name)
     if (!couldEndBase64 || /^[\da-f]+$/i.test(previousUnquotedValue)) return
-    const looksLikeVariableName = /^([A-Z_][A-Z\d_]*|[a-z_][a-z\d_]*|[A-Za-z][a-z]+([A-Z][a-z]{2,})*)$/.test(
-      name,
-    )
-    if (looksLikeVariableName) {
-      warnAtLine(line, `an empty variable may be the end of ${advice}`)
-      return
-    }
+    // Ordinary base64 has no underscore, and its URL-safe form hardly ever has letters of only one case.
+    if (name.includes('_') && (name === name.toUpperCase() || name === name.toLowerCase())) return
   }
-  throw new LineError(line, `this continues ${advice}`)
+  throw new LineError(
+    line,
+    'this seems to continue the base64 of the line before: join the lines, or write NAME="" for an empty variable',
+  )
 }
 
 function ambiguityOfUnquoted(value: string): string | undefined {

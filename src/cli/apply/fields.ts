@@ -23,12 +23,6 @@ export class LineError extends Error {
   }
 }
 
-/**
- * Warns about a line that is valid, but probably not what its author meant. `clause` describes the problem.
- * It must quote neither a field's name nor its value, because both may be secret.
- */
-export type WarnAtLine = (line: number, clause: string) => void
-
 /** Every supported version of Node has `JSON.rawJSON`, but TypeScript's library does not declare it. */
 const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown }
 
@@ -54,15 +48,15 @@ const maxDigitsByBase: Readonly<Record<string, number>> = { x: 16, o: 22, b: 64 
 
 /**
  * Converts a hexadecimal, octal or binary number to decimal, because JSON has only decimal numbers. Returns
- * any other number unchanged.
+ * any other number unchanged. Throws beyond 64 bits, because such a value is probably an address or a hash.
  */
-export function toDecimalText(text: string, line: number, warnAtLine: WarnAtLine): string {
+export function toDecimalText(text: string, line: number): string {
   const digitLimit = text.startsWith('0') ? maxDigitsByBase[text.charAt(1)] : undefined
   if (digitLimit === undefined) return text
   if (text.length - 2 > digitLimit)
-    warnAtLine(
+    throw new LineError(
       line,
-      'a number of more than 64 bits is stored in decimal digits: put an address or a hash in quotes',
+      'a number of more than 64 bits would be stored in decimal, so write it in decimal, or put the value in quotes',
     )
   return String(BigInt(text))
 }

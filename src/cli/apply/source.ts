@@ -6,13 +6,11 @@ import { basename } from 'node:path'
 import { decodeText } from '../../node/config/text-bytes.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import { jsonType } from '../../sdk/model/operations.ts'
-import { warn } from '../ignored-flags.ts'
 import { openInput } from '../input.ts'
 import { bytesText } from '../progress-bar.ts'
-import { keyList } from '../terminal-text.ts'
 import { readDirectory, sourceLimits } from './directory.ts'
 import { dotenvFields } from './dotenv.ts'
-import { LineError, type TopLevelFields, type WarnAtLine } from './fields.ts'
+import { LineError, type TopLevelFields } from './fields.ts'
 import type { ApplyFlags, SourceFormat } from './flags.ts'
 import { jsonFields } from './json.ts'
 import { requireMemory, SourceTooLargeError } from './memory.ts'
@@ -41,7 +39,7 @@ const readersByFormat: Readonly<
     SourceFormat,
     {
       readonly fileNamePattern: RegExp
-      readonly read: (text: string, warnAtLine: WarnAtLine) => TopLevelFields
+      readonly read: (text: string) => TopLevelFields
     }
   >
 > = {
@@ -76,18 +74,11 @@ export async function readSource(
     reader === readersByFormat.env
       ? { value: Buffer.from(String(field)), contentType: textContentType }
       : { value: Buffer.from(JSON.stringify(field)), contentType: jsonType }
-  const linesByWarning = new Map<string, string[]>()
-  const warnAtLine: WarnAtLine = (line, clause) => {
-    if (!linesByWarning.has(clause)) linesByWarning.set(clause, [])
-    linesByWarning.get(clause)?.push(String(line))
-  }
   const valueByName = parseFile({ path, bytes, hideValues }, (text) => {
-    const fields = reader.read(text, warnAtLine)
+    const fields = reader.read(text)
     requireMemory(heapBytesPerKey * fields.size)
     return new Map(Array.from(fields, ([name, field]) => [name, sourceValueOfField(field)]))
   })
-  for (const [clause, lines] of linesByWarning)
-    warn(`${path}, ${lines.length === 1 ? 'line' : 'lines'} ${keyList(lines)}: ${clause}.`)
   return { type: 'file', valueByName, emptyDirectories: [] }
 }
 

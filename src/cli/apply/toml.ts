@@ -2,14 +2,7 @@
 // exact values in a list, replaces each in the text with its list index, and parses the text again.
 
 import { parse, TomlError } from 'smol-toml'
-import {
-  exactNumber,
-  LineError,
-  messageAsClause,
-  type TopLevelFields,
-  toDecimalText,
-  type WarnAtLine,
-} from './fields.ts'
+import { exactNumber, LineError, messageAsClause, type TopLevelFields, toDecimalText } from './fields.ts'
 import { requireMemory } from './memory.ts'
 
 /**
@@ -30,7 +23,7 @@ const tokenPattern = new RegExp(
 )
 
 /** Returns the top-level fields of a TOML file. Throws a `LineError` or a `SourceTooLargeError`. */
-export function tomlFields(text: string, warnAtLine: WarnAtLine): TopLevelFields {
+export function tomlFields(text: string): TopLevelFields {
   requireMemoryForTables(text)
   try {
     parse(text, { integersAsBigInt: true })
@@ -43,7 +36,7 @@ export function tomlFields(text: string, warnAtLine: WarnAtLine): TopLevelFields
       causeText.includes('redefine') ? 'a name is repeated, so remove one' : syntaxMessage,
     )
   }
-  const { textWithIndexes, literalValues } = replaceLiteralsWithIndexes(text, warnAtLine)
+  const { textWithIndexes, literalValues } = replaceLiteralsWithIndexes(text)
   const withExactValues = (node: unknown): unknown => {
     if (typeof node === 'number') return literalValues[node]
     if (typeof node !== 'object' || node === null) return node
@@ -79,10 +72,10 @@ function requireMemoryForTables(text: string): void {
  * Replaces each number, date and time in TOML text with an index into a list of their exact values. A field's
  * name can look like a number too, so the function tracks whether a token is in the position of a value.
  */
-function replaceLiteralsWithIndexes(
-  text: string,
-  warnAtLine: WarnAtLine,
-): { readonly textWithIndexes: string; readonly literalValues: readonly unknown[] } {
+function replaceLiteralsWithIndexes(text: string): {
+  readonly textWithIndexes: string
+  readonly literalValues: readonly unknown[]
+} {
   const literalValues: unknown[] = []
   /** The brackets of the open arrays and inline tables. */
   const openBrackets: string[] = []
@@ -95,13 +88,13 @@ function replaceLiteralsWithIndexes(
     if (token === ']' || token === '}') openBrackets.pop()
     else if (isInValuePosition && (token === '[' || token === '{')) openBrackets.push(token)
     else if (isInValuePosition && /^([\d+-]|inf|nan)/.test(token))
-      return String(literalValues.push(exactValueOf(token, line, warnAtLine)) - 1)
+      return String(literalValues.push(exactValueOf(token, line)) - 1)
     return token
   })
   return { textWithIndexes, literalValues }
 }
 
-function exactValueOf(token: string, line: number, warnAtLine: WarnAtLine): unknown {
+function exactValueOf(token: string, line: number): unknown {
   if (/^\d+[-:]/.test(token)) return token
-  return exactNumber(toDecimalText(token.replaceAll('_', ''), line, warnAtLine), line)
+  return exactNumber(toDecimalText(token.replaceAll('_', ''), line), line)
 }

@@ -19,6 +19,17 @@ export function isLockKey(key: string): boolean {
   return key.includes(lockKeyMarker)
 }
 
+/** Whether a key belongs to a lease or a lock, which a running application manages. */
+export function isLeasedOrLock({
+  key,
+  leased,
+}: {
+  readonly key: string
+  readonly leased?: boolean | undefined
+}): boolean {
+  return leased === true || isLockKey(key)
+}
+
 /**
  * Yields the rows of `list` without the keys of locks, all from one revision. Those keys do not count toward
  * the limit.

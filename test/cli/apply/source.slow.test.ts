@@ -154,54 +154,71 @@ describe('trivet apply, reading a source file', () => {
   )
 })
 
-/** Reads a file, and returns its values or its error, together with the printed warnings. */
-async function readWithWarnings(name: string, text: string) {
-  using stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
-  const result = await readFile(name, text)
-  return { result, warnings: stderr.mock.calls.join('') }
-}
-
 describe('an ambiguous value', () => {
   const address = `0x${'00c0ffee'.repeat(5)}`
 
   it.each([
     ['a.yaml', `a: 0xffffffffffffffff\nb: [${address}]`, 'line 2: a number of more than 64 bits'],
     ['a.toml', `a = 0xffff_ffff_ffff_ffff\nb = ${address}`, 'line 2: a number of more than 64 bits'],
-    ['a.yaml', 'a: null\nb:\nc: #c0ffee\nd: &c0ffee\ne: { f: }', 'lines 2, 3, 4: a name without a value'],
+    ['a.yaml', 'a: null\nb:\nc: 1', 'line 2: a value is missing'],
+    ['a.yaml', 'a: ~\nb: #c0ffee', 'line 2: a value is missing'],
+    ['a.yaml', 'a: ""\nb: &c0ffee', 'line 2: a value is missing'],
+    ['a.yaml', 'a:\n  b:  #c0ffee\n  c: 1', 'line 2: a value is missing'],
+    ['a.yaml', 'a:\n  b: &c0ffee\n  c: 1', 'line 2: a value is missing'],
+    ['a.yaml', 'a:\n  - #c0ffee\n  - 1', 'line 2: a value is missing'],
   ])(
-    'accepts a YAML or TOML value that is probably a mistake, and warns with its line number: %s (%#)',
-    async (name, text, warning) => {
-      const { result, warnings } = await readWithWarnings(name, text)
-      expect(result).toHaveProperty('b')
-      expect(warnings).toContain(`${name}, ${warning}`)
-      expect(warnings).not.toContain('c0ffee')
+    'refuses a YAML or TOML value that would not be stored as its author meant: %s (%#)',
+    async (name, text, cause) => {
+      const message = await readFile(name, text)
+      expect(message).toContain(`${name}, ${cause}`)
+      expect(message).not.toContain('c0ffee')
     },
   )
+
+  it('accepts a written null, a nested name without a value, and comments in YAML', async () => {
+    const text = `a: null #none
+b: !!null
+c: #list
+  - 1 #one
+volumes:
+  data:
+  #old:
+  logs: # the default
+  tmp: ## too
+  last:`
+    expect(await readFile('a.yaml', text)).toEqual({
+      a: 'null',
+      b: 'null',
+      c: '[1]',
+      volumes: '{"data":null,"logs":null,"tmp":null,"last":null}',
+    })
+  })
 
   const base64Of = (bytes: number) => createHash('shake256', { outputLength: bytes }).digest('base64')
 
   it.each([60, 64, 76])(
-    'a base64 value that is wrapped over two lines of a .env file causes an error or a warning: line width %i',
+    'a base64 value that is wrapped over two lines of a .env file is refused: line width %i',
     async (width) => {
       for (const bytes of [1, 2, 3, 4, 8, 16, 17, 32].map((rest) => (width / 4) * 3 + rest)) {
         const secret = base64Of(bytes).replaceAll('+', 'p')
-        const { result, warnings } = await readWithWarnings(
-          '.env',
-          `A=${secret.slice(0, width)}\n${secret.slice(width)}\n`,
-        )
-        expect(typeof result === 'string' ? result : warnings).toContain('.env, line 2: ')
+        const result = await readFile('.env', `A=${secret.slice(0, width)}\n${secret.slice(width)}\n`)
+        expect(result).toContain('.env, line 2: ')
         if (secret.length > width + 4) expect(result).not.toContain(secret.slice(width, width + 6))
       }
     },
   )
 
   it('an empty variable after a long base64 value in a .env file is not mistaken for the rest of that value', async () => {
-    for (const name of ['EMPTY', 'API_KEY', 'smtpAddress', 'key'])
-      expect((await readWithWarnings('.env', `A=${base64Of(48)}\n${name}=\n`)).result).toHaveProperty(
-        name,
+    for (const line of ['EMPTY=', 'API_KEY=', 'api_key=', 'key=', 'KEY=""'])
+      expect(await readFile('.env', `A=${base64Of(48)}\n${line}\n`)).toHaveProperty(
+        line.replace(/=.*/, ''),
         '',
       )
-    expect((await readWithWarnings('.env', `A=${'c0ffee00'.repeat(8)}\nAPI_KEY=\n`)).warnings).toBe('')
+    expect(await readFile('.env', `A=${'c0ffee00'.repeat(8)}\nKEY=\n`)).toHaveProperty('KEY', '')
+  })
+
+  it('refuses the end of a wrapped base64 value in a .env file, even if it looks like a name', async () => {
+    expect(await readFile('.env', `A=${base64Of(48)}\nKEY=\n`)).toContain('line 2: this seems to continue')
   })
 
   it.each([
