@@ -157,10 +157,36 @@ describe.each(['copy', 'move'])('trivet %s', (verb) => {
   })
 
   it.each([
-    ['a key that becomes too long', `a/ ${'b'.repeat(4095)}`, 'the new key is too long'],
+    '--prefix a/ --to-store carts',
+    '--prefix  --all --to-store carts --overwrite',
+    '--prefix a/job/.lock/ b/',
+    '--prefix a/job/.lo b-',
+    '--prefix plain/ a/job/.lock/ --overwrite',
+    'TICKET b',
+    'plain/ID TICKET --overwrite',
+  ])('neither deletes, copies nor overwrites the keys of a held lock: %s', async (words) => {
+    await using _lock = await source.lock('a/job', { ttl: '1h' })
+    const lockEntries = () => Array.fromAsync(source.entries({ prefix: 'a/job/' }))
+    const before = await lockEntries()
+    const ticket = before[0]?.key ?? ''
+    const id = ticket.slice('a/job/.lock/'.length)
+    await source.set(`plain/${id}`, 'x')
+    const { stdout } = await trivet(`${verb} ${words.replace('TICKET', ticket).replace('ID', id)}`)
+    expect(stdout).toContain('(belongs to a lease or lock)')
+    expect(await lockEntries()).toEqual(before)
+    const keys = Object.keys(await textsOf(source)).concat(Object.keys(await textsOf(target)))
+    expect(keys.filter((key) => !key.startsWith('plain/'))).toEqual(before.map(({ key }) => key))
+  })
+
+  it.each([
+    ['a key that becomes too long', `a/ ${'b'.repeat(4094)}/`, 'the new key is too long'],
     ['a value that is too large', 'a/ --to-store small', 'too large for the target store'],
     ['a quota', 'a/ --to-store carts', "over the target store's quota"],
-    ['a target inside the source', 'a/ a', 'the target is inside the source prefix'],
+    [
+      'a target inside the source',
+      verb === 'move' ? 'a/ a --yes' : 'a/ a',
+      'the target is inside the source prefix',
+    ],
   ])(
     'a copy or move writes nothing if its initial check finds that even one key cannot be written: %s',
     async (_name, args, reason) => {
@@ -225,6 +251,14 @@ describe('trivet move, while others write', () => {
       { 'a/0': 'new', 'a/busy': '1' },
       { 'a/quiet': 'x' },
     ])
+  })
+
+  it('succeeds if another client takes a lock under the source during the move', async () => {
+    await source.set('a/1', 'x')
+    await using locks = new AsyncDisposableStack()
+    const takeLock = meanwhile(async () => locks.use(await source.lock('a/job')))
+    expect(await trivet(line, takeLock)).toMatchObject({ status: 0, stderr: '' })
+    expect(await textsOf(target)).toEqual({ 'a/1': 'x' })
   })
 
   it('moves a key with its new expiry if the TTL is extended meanwhile', async () => {

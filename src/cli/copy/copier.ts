@@ -5,6 +5,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, growthOf, noGrowth } from '../../protocol/quota.ts'
 import type { StoreDescription } from '../../protocol/stores.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
+import { isLeasedOrLock } from '../../sdk/locks/lock-keys.ts'
 import { clusterTimeOf } from '../../sdk/model/fields.ts'
 import { check, type Operation, op } from '../../sdk/model/operations.ts'
 import { ForgottenReads, type TransactionOutcome } from '../../sdk/model/results.ts'
@@ -134,7 +135,9 @@ export class Copier {
     const listingRevision = this.#listingRevision
     let leftBehindCount = 0
     for await (const group of this.#listSourceKeysInGroups())
-      leftBehindCount += group.filter(({ revision, leased }) => revision > listingRevision && !leased).length
+      leftBehindCount += group.filter(
+        (metadata) => metadata.revision > listingRevision && !isLeasedOrLock(metadata),
+      ).length
     return leftBehindCount
   }
 

@@ -1,6 +1,6 @@
 // Decides what a copy or move does with one key.
 
-import { lockKeyMarker } from '../../protocol/undo.ts'
+import { isLeasedOrLock, isLockKey } from '../../sdk/locks/lock-keys.ts'
 import { isMediaType } from '../../service/input/media-type.ts'
 
 /** A key in a store. If the job has `isPrefix`, it stands for all keys with that prefix. */
@@ -89,8 +89,7 @@ export async function decideKeyAction(
   { source, target, maxValueBytes, haveEqualValues }: DecisionInput,
 ): Promise<KeyDecision> {
   const newKey = targetKey(job, source.key)
-  if (source.leased || source.key.includes(lockKeyMarker) || newKey.includes(lockKeyMarker))
-    return skipDecision('leased')
+  if (isLeasedOrLock(source) || isLockKey(newKey)) return skipDecision('leased')
   if (isAlsoSourceKey(job, newKey)) return skipDecision('overlap')
   if (target === 'invalid-key') return skipDecision(target)
   if (target !== undefined) {
