@@ -54,6 +54,7 @@ it.each([
 it('sees no loss in empty attributes, or in a key that has expired', async () => {
   for (const source of [
     sourceWith({ lease: 0 }, { mod_revision: 2 }),
+    sourceWith({ flags: '0' }, { flags: 0 }),
     sourceWith({ metadata: null, expiration: 1 }, { base64: true, metadata: {} }),
   ])
     expect(await importFile(source)).toMatchObject({ status: 0 })
