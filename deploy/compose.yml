@@ -48,6 +48,8 @@ x-environment: &environment
   TRIVET_SECRET_FILE: /run/trivet/cluster
   TRIVET_ADMIN_TOKEN_FILE: /run/trivet/admin
   TRIVET_PROMETHEUS_TOKEN_FILE: /run/trivet/prometheus
+  # While this file exists, nodes that have all lost their volumes begin no new cluster.
+  TRIVET_BOOTSTRAP_MARK: /run/trivet/bootstrapped
   TRIVET_ENDPOINTS: http://n1:7001 http://n2:7001 http://n3:7001
 
 services:
@@ -70,17 +72,17 @@ services:
     <<: *node
     environment: { <<: *environment, TRIVET_NODE: n1 }
     ports: ["127.0.0.1:7001:7001"]
-    volumes: ["n1:/var/lib/trivet", "secrets:/run/trivet:ro"]
+    volumes: ["n1:/var/lib/trivet", "secrets:/run/trivet"]
   n2:
     <<: *node
     environment: { <<: *environment, TRIVET_NODE: n2 }
     ports: ["127.0.0.1:7002:7001"]
-    volumes: ["n2:/var/lib/trivet", "secrets:/run/trivet:ro"]
+    volumes: ["n2:/var/lib/trivet", "secrets:/run/trivet"]
   n3:
     <<: *node
     environment: { <<: *environment, TRIVET_NODE: n3 }
     ports: ["127.0.0.1:7003:7001"]
-    volumes: ["n3:/var/lib/trivet", "secrets:/run/trivet:ro"]
+    volumes: ["n3:/var/lib/trivet", "secrets:/run/trivet"]
 
   prometheus:
     image: prom/prometheus:v3.5.0

@@ -58,7 +58,7 @@ function build(source: string, files: string, version: string, addresses: Addres
   run(source, 'npm', 'pack', '--pack-destination', files)
   for (const name of ['trivet', 'trivet-sdk'])
     run(source, 'npx', 'publint', 'run', '--strict', join(files, `${name}-${version}.tgz`))
-  run(source, 'helm', 'lint', '--strict', 'deploy/helm/trivet')
+  run(source, 'helm', 'lint', '--strict', 'deploy/helm/trivet', '--set', 'tls.insecure=true')
   // In a folder of its own, because the chart has the same file name as the server's package.
   run(source, 'helm', 'package', 'deploy/helm/trivet', '--destination', join(files, 'chart'))
 }
@@ -112,7 +112,15 @@ function checkRepository(project: string, repository: string): void {
 }
 
 function tryChart(files: string, version: string, image: string): void {
-  const manifests = run(files, 'helm', 'template', 'trivet', `chart/trivet-${version}.tgz`)
+  const manifests = run(
+    files,
+    'helm',
+    'template',
+    'trivet',
+    `chart/trivet-${version}.tgz`,
+    '--set',
+    'tls.insecure=true',
+  )
   if (!manifests.includes(`image: ${image}:${version}`))
     throw new Error(`The chart must run the image ${image}:${version}.`)
 }

@@ -21,6 +21,17 @@ metadata:
     app.kubernetes.io/instance: trivet
     app.kubernetes.io/name: trivet
 ---
+# The pods leave a mark here once the cluster has run. While it is here, pods with empty volumes begin no new cluster.
+# This manifest has no `data`, so that an upgrade keeps the mark.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trivet-bootstrapped
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -38,6 +49,8 @@ rules:
     verbs: [get]
   # In a Role this is only its own namespace. No pod may wait for its quorum while that is being deleted.
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  # The mark that the cluster has run.
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [trivet-bootstrapped], verbs: [get, patch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -142,6 +155,7 @@ spec:
             - name: TRIVET_ENDPOINTS
               value: http://trivet-client:7001 http://$(TRIVET_NODE).trivet:7001
             - { name: TRIVET_STATEFUL_SET, value: trivet }
+            - { name: TRIVET_BOOTSTRAP_CONFIG_MAP, value: trivet-bootstrapped }
             # For a restore of one store from a pipe. An emptyDir would stop `kubectl drain`.
             - { name: TMPDIR, value: /var/lib/trivet }
           ports:

@@ -1,10 +1,13 @@
 // A node inside an application. It is a member of a cluster, and the application uses its stores without a
 // network.
 
+import { tmpdir } from 'node:os'
+import { resolve, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Logger, pino } from 'pino'
 import { type ClusterConfig, loadConfig } from '../node/config/config.ts'
 import { settingsOf } from '../node/config/settings.ts'
+import { fileMarkOf } from '../node/members/bootstrap-mark.ts'
 import type { Node as ClusterNode } from '../node/node.ts'
 import type { ClusterStatus } from '../node/node-api.ts'
 import { openNode } from '../node/open.ts'
@@ -39,7 +42,10 @@ export type NodeOptions = {
   readonly config: string | ClusterConfig
   /** The id of this node in `cluster.yml`. */
   readonly node: string
-  /** The data directory. It overrides the directory in `cluster.yml`. */
+  /**
+   * The data directory. It overrides the directory in `cluster.yml`. A node below the system's temporary
+   * directory neither leaves nor heeds the mark `cluster.yml.bootstrapped`, so each test can begin a cluster.
+   */
   readonly data?: string | undefined
   /** The values for `${NAME}` in the file. Default: the environment variables of this process. */
   readonly environment?: Readonly<Record<string, string | undefined>> | undefined
@@ -110,10 +116,14 @@ export class Node implements AsyncDisposable {
       holdUpgrade: options.holdUpgrade,
     })
     const timeoutMs = toMilliseconds(options.timeout ?? '5s', 'timeout')
+    // A test gives each run a new directory, and keeps its configuration file.
+    const isDisposable =
+      options.data !== undefined && resolve(options.data).startsWith(resolve(tmpdir()) + sep)
     const node = await openNode({
       settings,
       data: options.data ?? own.data,
       restored: options.restored,
+      bootstrapMark: isDisposable ? undefined : await fileMarkOf(config.path, environment),
       listen: own.listen.p2p,
       logger: options.logger ?? pino({ level: 'silent' }),
       onFatal: options.onFatal ?? throwUncaught,

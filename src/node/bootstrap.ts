@@ -47,6 +47,7 @@ export class Bootstrap {
       bootstrapState: () => storage.bootstrapState,
       membershipForJoin: (joining) => members.membershipForJoin(joining),
       bootstrapErrors: settings.bootstrapErrors ?? [],
+      mark: deps.bootstrapMark,
       composeRecord: (ids, now, version) =>
         composeBootstrapRecord(settings, ids, { now, version, clusterId: deps.generateClusterId?.() }),
       clock,
@@ -73,7 +74,7 @@ export class Bootstrap {
    * result, `isNewCluster` is true if the cluster is so new that it cannot have had a leader.
    */
   async bootstrapOrJoin(isStopped: () => boolean): Promise<{ readonly isNewCluster: boolean } | undefined> {
-    const { storage, settings, logger } = this.#deps
+    const { storage, settings, bootstrapMark, logger } = this.#deps
     const { bootstrapState } = storage
     for (const error of settings.bootstrapErrors ?? []) {
       logger.warn(
@@ -83,6 +84,8 @@ export class Bootstrap {
     const isBootstrapping =
       bootstrapState.type === 'empty' || (bootstrapState.type === 'bootstrapped' && !bootstrapState.begun)
     await runBootstrap(this.#options, isStopped)
+    // The mark comes after the bootstrap, so that an interrupted one can continue, and before the first write.
+    if (bootstrapMark !== undefined && !isStopped()) await bootstrapMark.write(logger)
     if (isStopped()) return undefined
     this.#waitingFor = undefined
     return { isNewCluster: isBootstrapping && !this.#hasJoined }

@@ -38,6 +38,8 @@ export type Machine = ListedNode & {
   /** The data directory. */
   readonly data: string
   readonly hasData: boolean
+  /** The path of the mark that a cluster has run on this machine, if that file exists. */
+  readonly mark: string | undefined
   /** Where the node's latest data is, if not in `data`. */
   readonly laterData: string | undefined
   /** The peer id of the key in the data directory. Empty if the file is unreadable. */
@@ -80,6 +82,7 @@ export async function gatherFacts(shell: Shell, node: ListedNode, directory: Dir
   const data = dataOf(wanted)
   const stored = parseVariables(await shell.run(['describe_data', data, dataOf(present ?? wanted)]))
   const running = parseVariables(await shell.run(['running_variables']))
+  const markPath = posix.resolve(home, variables['TRIVET_BOOTSTRAP_MARK'] || paths.mark)
   const { tls } = wanted.config
   const certificateContext = { url: wanted.own.http, authority: directory.authority }
   const wordsOf = (name: string) => system[name]?.match(/\S+/g) ?? []
@@ -106,6 +109,7 @@ export async function gatherFacts(shell: Shell, node: ListedNode, directory: Dir
     data,
     laterData: stored['laterData'] || undefined,
     hasData: 'data' in stored,
+    mark: (await shell.readFile(markPath)) === undefined ? undefined : markPath,
     peer: stored['peer'],
     keyPaths: wordsOf('keys'),
     presentCertificate: tls && describeCertificate(await shell.readFile(tls.cert), certificateContext),

@@ -1,12 +1,13 @@
 // The files of `trivet dev`, which the first start creates and later starts reuse. This module also checks
 // that the ports are free.
 
-import { appendFile, mkdir, readFile } from 'node:fs/promises'
+import { appendFile, mkdir, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseDocument } from 'yaml'
 
 import { loadConfig } from '../../node/config/config.ts'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
+import { markSuffix } from '../../node/members/bootstrap-mark.ts'
 import { parseToken } from '../client/connection.ts'
 import { readIfExists } from '../input.ts'
 import { newSecret, writeDurably } from '../server/new-files.ts'
@@ -84,7 +85,15 @@ export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options
  * the project's own files too. `cluster.yml` is among them, because it is useless without the secrets.
  */
 export async function hideFromGit(plan: DevPlan, data: string): Promise<void> {
-  const files = ['*.token', 'admin.token.new', 'cluster.yml', 'dev.pid', controlFileName, 'lock/']
+  const files = [
+    '*.token',
+    'admin.token.new',
+    'cluster.yml',
+    `cluster.yml${markSuffix}`,
+    'dev.pid',
+    controlFileName,
+    'lock/',
+  ]
   const path = join(data, '.gitignore')
   const text = await readIfExists(path)
   const missingLines = [
@@ -127,6 +136,8 @@ export async function createMissingFiles(
   if (existingSecret === undefined) await writeDurably(tokenPath, `${secret}\n`, 0o600)
   const peerIds: string[] = []
   for (const node of plan.nodes) peerIds.push((await loadPeerKey(node.data)).peer)
+  // Whoever has deleted `cluster.yml` wants a new cluster. Nodes that still have data leave the mark again.
+  await rm(configPath + markSuffix, { force: true })
   await writeDurably(configPath, clusterFile(plan, options, peerIds), 0o644)
   return secret
 }

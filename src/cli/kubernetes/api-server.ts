@@ -11,7 +11,10 @@ import { AccessDeniedError } from './pod.ts'
 type KubernetesResource = { readonly replicas: unknown }
 
 /** The address of the API server, and the directory of the service account's files. */
-type ApiServerAccess = { readonly apiServer: string | undefined; readonly serviceAccountDirectory: string }
+export type ApiServerAccess = {
+  readonly apiServer: string | undefined
+  readonly serviceAccountDirectory: string
+}
 
 type ApiResponse = {
   readonly path: string
@@ -49,11 +52,36 @@ export async function createSecret(name: string, values: Readonly<Record<string,
     stringData: values,
   }
   const secretsPath = (namespace: string): string => `/api/v1/namespaces/${namespace}/secrets`
-  const { status, body } = await sendApiRequest(kubernetesIssuerOf(process.env), secretsPath, secret)
+  const { status, body } = await sendApiRequest(kubernetesIssuerOf(process.env), secretsPath, {
+    method: 'POST',
+    body: secret,
+  })
   const { reason, message } = Object(body)
   if (status === 201) return true
   if (reason === 'AlreadyExists') return false
   throw new Error(`The API server answered ${status} instead of creating the Secret ${name}: ${message}`)
+}
+
+/**
+ * Returns the entries of a ConfigMap in the namespace of this pod, after setting those in `changes`. Rejects
+ * if the ConfigMap does not exist.
+ */
+export async function requestConfigMap(
+  name: string,
+  {
+    changes,
+    access = kubernetesIssuerOf(process.env),
+  }: { readonly changes?: Readonly<Record<string, string>>; readonly access?: ApiServerAccess | undefined },
+): Promise<Readonly<Record<string, string>>> {
+  const path = (namespace: string): string => `/api/v1/namespaces/${namespace}/configmaps/${name}`
+  const { status, body } = await sendApiRequest(
+    access,
+    path,
+    changes && { method: 'PATCH', body: { data: changes } },
+  )
+  const { data = {}, message } = Object(body)
+  if (status === 200) return data
+  throw new Error(`The API server answered ${status} for the ConfigMap ${name}: ${message}`)
 }
 
 /**
@@ -91,11 +119,11 @@ function expiryOf(token: string): number {
   return typeof exp === 'number' ? exp * 1000 : Number.POSITIVE_INFINITY
 }
 
-/** Sends a POST request if `resourceToCreate` is given, and otherwise a GET request. */
+/** Without `change`, sends a GET request. */
 async function sendApiRequest(
   { apiServer, serviceAccountDirectory }: ApiServerAccess,
   path: (namespace: string) => string,
-  resourceToCreate?: object,
+  change?: { readonly method: 'POST' | 'PATCH'; readonly body: object },
 ): Promise<ApiResponse> {
   // Read the files for each request, because the kubelet renews the token.
   const readAccountFile = (name: string) => readFile(join(serviceAccountDirectory, name), 'utf8')
@@ -105,16 +133,17 @@ async function sendApiRequest(
     readAccountFile('namespace'),
   ])
   const url = new URL(path(namespace), apiServer)
+  const contentType = change?.method === 'PATCH' ? 'application/merge-patch+json' : 'application/json'
   const options = {
-    method: resourceToCreate === undefined ? 'GET' : 'POST',
+    method: change?.method ?? 'GET',
     ca,
     // Accept a partial chain as kubectl does, because ca.crt may contain only an intermediate CA.
     allowPartialTrustChain: true,
-    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
+    headers: { authorization: `Bearer ${token}`, 'content-type': contentType },
     signal: AbortSignal.timeout(requestTimeoutMs),
   }
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    https.request(url, options, resolve).on('error', reject).end(JSON.stringify(resourceToCreate))
+    https.request(url, options, resolve).on('error', reject).end(JSON.stringify(change?.body))
   })
   return { path: url.pathname, status: response.statusCode, body: await json(response), token }
 }

@@ -7,6 +7,7 @@ import { isIPv4, isIPv6 } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
 import { Document } from 'yaml'
 import { loadPeerKey } from '../../node/libp2p/peer-key.ts'
+import { markSuffix } from '../../node/members/bootstrap-mark.ts'
 import { isLoopback, isReachableFrom, multiaddrHost } from '../../node/model/addresses.ts'
 import { checkFileSystem } from '../../node/storage/file-system.ts'
 import { withoutSecrets } from '../../protocol/secret.ts'
@@ -72,7 +73,7 @@ export async function init(options: InitOptions): Promise<string> {
 /** Leaves an existing `.gitignore` alone. The folders have the nodes' keys, and in a rehearsal their data. */
 export async function keepSecretsOutOfGit(directory: string): Promise<void> {
   const path = join(directory, '.gitignore')
-  if (!existsSync(path)) await writeDurably(path, '*.token\n*.key\n/*/\n', 0o644)
+  if (!existsSync(path)) await writeDurably(path, `*.token\n*.key\n*${markSuffix}\n/*/\n`, 0o644)
 }
 
 /** Rejects when the directory exists and is not empty. */

@@ -38,7 +38,7 @@ export function dataGoneFinding({ id, http }: NodeFacts): SafeFinding {
       steps: [
         checkStep(
           [id],
-          `Restart ${id}, and follow its status. If it starts on a copy while the other members serve, pass --restored. If no member has its files, start them all empty, and run trivet restore with the backup of the highest revision.`,
+          `Restart ${id}, and follow its status. If it starts on a copy while the other members serve, pass --restored. If no member has its files, start them all empty, delete the mark that their status names, and run trivet restore with the backup of the highest revision.`,
         ),
       ],
     },

@@ -90,7 +90,7 @@ export function situationWith(differences: Differences): Situation {
       ...{ presentCertificate: certificate, suppliedCertificate: undefined },
       ...{ isDisabled: false, isRestartDue: false, backup: 'off', backupVariables: undefined },
       ...{ backupCa: undefined, backupWarning: undefined, backupUnits },
-      ...{ nodeVersion: '24.1.0', secret: undefined, laterData: undefined },
+      ...{ nodeVersion: '24.1.0', secret: undefined, laterData: undefined, mark: undefined },
       ...{ hasStaleVariables: false, reloadError: undefined },
       ...of(differences.machines, id),
     }

@@ -1,7 +1,7 @@
 // Tests the plans, files and errors of `trivet dev`, without starting a process.
 
 import { execFileSync } from 'node:child_process'
-import { mkdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -141,6 +141,16 @@ describe('trivet dev, creating its files', () => {
     git('init', '-q')
     expect(git('ls-files', '--others', '--exclude-per-directory=.gitignore')).toBe('.gitignore\nown.csv\n')
     expect((await readFile(join(data, '.gitignore'), 'utf8')).match(/n1/g)).toHaveLength(1)
+  })
+
+  it('deletes the mark of an earlier cluster only when it writes a new cluster.yml', async () => {
+    const plan = planCluster(options())
+    await createMissingFiles(plan, false, options())
+    await writeFile(join(data, 'cluster.yml.bootstrapped'), '')
+    await createMissingFiles(plan, true, options())
+    expect(await readdir(data)).toContain('cluster.yml.bootstrapped')
+    await createMissingFiles(plan, false, options())
+    expect(await readdir(data)).not.toContain('cluster.yml.bootstrapped')
   })
 
   it('creates the missing files after an interrupted first start', async () => {

@@ -1,6 +1,6 @@
 // Tests `deploy/compose.yml` on machines without a container engine. buildah builds the image. Each service
 // runs in namespaces of its own, with the name, volumes, configuration and command from the file. All nodes
-// are killed and started again, and must become ready.
+// are killed and started again, and must become ready. Without their volumes, they must wait.
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -66,8 +66,8 @@ while [ "$1" != -- ]; do
   mkdir -p "$ROOT$2"
   # A new volume belongs to whom the image gives its directory.
   [ -n "$(ls -A "$1")" ] || { chown --reference="$ROOT$2" "$1"; chmod --reference="$ROOT$2" "$1"; }
-  mount --bind "$1" "$ROOT$2"
-  shift 2
+  mount --bind -o "$3" "$1" "$ROOT$2"
+  shift 3
 done
 shift
 exec chroot --userspec="$RUN_AS" "$ROOT" /usr/bin/env -i "$@"`
@@ -94,9 +94,9 @@ it('the cluster starts from the compose file alone, and recovers each time all n
   ): Promise<ChildProcess> => {
     const volumes: string[] = []
     for (const volume of service.volumes) {
-      const [source = '', target = ''] = volume.split(':')
+      const [source = '', target = '', access = 'rw'] = volume.split(':')
       await mkdir(join(directory, source), { recursive: true })
-      volumes.push(join(directory, source), target)
+      volumes.push(join(directory, source), target, access)
     }
     const own = Object.entries(service.environment ?? {}).map(([key, value]) => `${key}=${value}`)
     const start = ['sh', '-c', 'cd "$0" && exec "$@"', Docker.config.WorkingDir]
@@ -203,6 +203,17 @@ it('the cluster starts from the compose file alone, and recovers each time all n
         `round ${round}: all were killed and are back after ${((performance.now() - begun) / 1000).toFixed(1)} s`,
       )
     }
+
+    await Promise.all(nodes.map(({ name }) => signal(name, 'SIGKILL')))
+    for (const { name } of nodes) await rm(join(directory, name), { recursive: true })
+    await Promise.all(nodes.map(startNode))
+    const isWaiting = () => nodes.every(({ name }) => output.get(name)?.includes('/run/trivet/bootstrapped'))
+    await eventually('the emptied nodes to name the mark', isWaiting, timeoutMs / 1000, 100)
+    await expect(key(first)).rejects.toThrow('503')
+    await once(await launch(first, ['rm', '/run/trivet/bootstrapped']), 'exit')
+    await Promise.all(nodes.map(ready))
+    await expect(key(first)).rejects.toThrow('404')
+    say('without their volumes the nodes have waited, until the mark was deleted')
 
     const [, ...check] = Docker.config.Healthcheck.Test
     const [health] = await once(await launch(first, check), 'exit')

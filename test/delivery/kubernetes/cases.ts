@@ -14,6 +14,7 @@ import { imageName } from './images.ts'
 import type { Installation } from './installation.ts'
 import { volumePath } from './kubernetes.ts'
 import { login } from './login-case.ts'
+import { loss } from './loss-case.ts'
 import { chart, type Release, releases, root } from './places.ts'
 import { slowStart } from './slow-start-case.ts'
 import { failure, rollback, tooOld, tooOldKustomize, upgrade } from './upgrade-cases.ts'
@@ -32,6 +33,7 @@ export const cases = {
   tls: withTls,
   replica,
   backup,
+  loss,
   quorum,
   copies,
   snapshot,
@@ -52,6 +54,7 @@ export const releasesOfCase: Partial<Record<CaseName, readonly Release[]>> = {
   failure: [releases['0.8.0']],
   'too-old': [releases['0.5.0'], releases['0.7.7']],
   'too-old-kustomize': [releases['0.5.0']],
+  loss: [releases['0.8.0']],
   rotation: [releases['0.7.7']],
   aliases: [releases['0.3.0']],
 }
@@ -204,7 +207,7 @@ async function withTls(trivet: Installation): Promise<void> {
   tls.setDefaultCACertificates([await readFile(join(files, 'ca.crt'), 'utf8')])
   trivet.scheme = 'https'
   const switches = ['redis.enabled', 'networkPolicy.enabled', 'spreadOverZones'].map((name) => `${name}=true`)
-  await trivet.install('tls.secretName=certificate', 'replicas=1', ...switches)
+  await trivet.install('tls.secretName=certificate', 'tls.insecure=false', 'replicas=1', ...switches)
   const load = await trivet.startLoad()
   await trivet.upgrade('replicas=3')
   await trivet.expectMembers(3)
@@ -253,7 +256,7 @@ async function replica(trivet: Installation): Promise<void> {
 }
 
 /**
- * Makes scheduled backups. Then all volumes are lost, and the job backs up the new, empty cluster. A new
+ * Makes scheduled backups. Then all volumes are lost, and the job backs up a new, empty cluster. A new
  * installation with a new Secret restores the last good backup.
  */
 async function backup(trivet: Installation): Promise<void> {
@@ -282,6 +285,7 @@ async function backup(trivet: Installation): Promise<void> {
   await trivet.kubectl`delete jobs --all`
   await loseVolumes()
   const good = (await readdir(directory)).filter((name) => name.endsWith('.backup')).sort()
+  await trivet.deleteMark()
   await trivet.upgrade('replicas=3')
   for (const night of [1, 2, 3]) await trivet.backUp(`empty-${night}`)
   const files = (await readdir(directory)).sort()

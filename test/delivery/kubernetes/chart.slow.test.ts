@@ -8,8 +8,10 @@ import { beforeEach, expect, it } from 'vitest'
 import { parseAllDocuments } from 'yaml'
 import { generatedFiles } from '../../../scripts/manifests.ts'
 import { loadConfig } from '../../../src/node/config/config.ts'
+import { defaultHistoryBytes } from '../../../src/store/model/settings.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 import { $ } from './commands.ts'
+import { withoutTls } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
 /** Each option of the chart, with a text that appears in the manifests only if the option is set. */
@@ -84,7 +86,7 @@ beforeEach(({ skip }) => skip(!hasTools, 'no helm or kubernetes-validate here'))
 const rendered = new Map<string, Promise<string>>()
 
 function render(values = 'replicas=3'): Promise<string> {
-  const text = rendered.get(values) ?? $`helm template trivet ${chart} --set ${values}`
+  const text = rendered.get(values) ?? $`helm template trivet ${chart} --set ${withoutTls} --set ${values}`
   rendered.set(values, text)
   return text
 }
@@ -131,7 +133,8 @@ it("the chart passes Helm's linter and the Kubernetes schemas with each option, 
     allCommon,
     'replicas=0,readReplicas=1,backup.enabled=true',
   ]
-  for (const values of ['replicas=3', allSwitches]) await $`helm lint --strict ${chart} --set ${values}`
+  for (const values of ['replicas=3', allSwitches])
+    await $`helm lint --strict ${chart} --set ${withoutTls},${values}`
   // Duplicates are removed, because the validator is slow. Custom resources are skipped, because it has no
   // schemas for them.
   const known = (await Promise.all(all.map(resources)))
@@ -140,6 +143,36 @@ it("the chart passes Helm's linter and the Kubernetes schemas with each option, 
   const path = join(await temporaryDirectory(), 'manifests.yaml')
   await writeFile(path, [...new Set(known.map((one) => JSON.stringify(one)))].join('\n---\n'))
   await $`kubernetes-validate --strict ${path}`
+})
+
+it('the chart serves without TLS only if its values say so, and a certificate wins', async () => {
+  await expect($`helm template trivet ${chart}`).rejects.toThrow(
+    /Without TLS, .* set tls\.secretName or tls\.issuer\.name, or set tls\.insecure=true/,
+  )
+  expect(await render()).toContain('insecureBeyondLoopback')
+  for (const values of ['tls.secretName=mine', 'tls.issuer.name=mine,tls.insecure=false'])
+    expect(await render(values)).not.toContain('insecureBeyondLoopback')
+})
+
+it('the default volume holds 1 GiB of data and a full history, by the rule of the manual', async () => {
+  const { stores } = await loaded((await resource('ConfigMap', 'trivet', 'replicas=3')).data['cluster.yml'])
+  const [claim] = (await resource('StatefulSet', 'trivet', 'replicas=3')).spec.volumeClaimTemplates
+  const historyGiB = (stores[0]?.historyBytes ?? defaultHistoryBytes) / 2 ** 30
+  expect(claim.spec.resources.requests.storage).toBe(`${4 * (1 + historyGiB) + 4}Gi`)
+})
+
+it('the pods may change only the ConfigMap of their mark, whose entries the chart leaves alone', async () => {
+  const { rules } = await resource('Role', 'trivet', allSwitches)
+  expect(rules.filter(({ verbs }: { verbs: string[] }) => verbs.join() !== 'get')).toEqual([
+    {
+      apiGroups: [''],
+      resources: ['configmaps'],
+      resourceNames: ['trivet-bootstrapped'],
+      verbs: ['get', 'patch'],
+    },
+  ])
+  expect(await resource('ConfigMap', 'trivet-bootstrapped', allSwitches)).not.toHaveProperty('data')
+  expect(await render()).toContain('TRIVET_BOOTSTRAP_CONFIG_MAP, value: trivet-bootstrapped')
 })
 
 it("the voters' cluster.yml omits the read replicas, so that the cluster can bootstrap without them", async () => {
@@ -159,7 +192,9 @@ it('the chart puts login rules into cluster.yml, and omits the key if there are 
     require: { id: '4711' },
     stores: [{ store: 'default', prefix: 'pods/{sub}/' }],
   }
-  const objects = parsed(await $`helm template trivet ${chart} --set-json logins=${JSON.stringify([rule])}`)
+  const objects = parsed(
+    await $`helm template trivet ${chart} --set ${withoutTls} --set-json logins=${JSON.stringify([rule])}`,
+  )
   const text = objects.find(({ kind }) => kind === 'ConfigMap').data['cluster.yml']
   expect(parsed(text)[0].logins).toEqual([rule])
   await loaded(text)
@@ -210,7 +245,9 @@ it('the chart renders the same manifests with the values.yaml of release 0.3.0, 
     join(copy, 'values.yaml'),
     await $`git -C ${root} show ${releases['0.3.0'].commit}:deploy/helm/trivet/values.yaml`,
   )
-  expect(await $`helm template trivet ${copy} --set ${allSwitches}`).toBe(await render(allSwitches))
+  const values = `${allSwitches},config.stores.default.historyBytes=512MiB`
+  expect(await $`helm template trivet ${copy} --set ${values}`).toBe(await render(allSwitches))
+  await expect($`helm template trivet ${copy}`).rejects.toThrow('set tls.insecure=true')
 })
 
 it('the chart passes common values such as labels and annotations through to the manifests', async () => {
@@ -243,7 +280,7 @@ it('two aliases of the chart in a parent chart get separate objects, and each ca
     JSON.stringify({ apiVersion: 'v2', name: 'shop', version: '1.0.0', dependencies }),
   )
   const objects = parsed(
-    await $`helm template sessions ${parent} --set sessions.enabled=true,off_line.enabled=false`,
+    await $`helm template sessions ${parent} --set sessions.enabled=true,sessions.${withoutTls},featureFlags.${withoutTls},off_line.enabled=false`,
   )
   expect(new Set(objects.map(({ kind, metadata }) => `${kind}/${metadata.name}`)).size).toBe(objects.length)
   expect(
@@ -253,20 +290,20 @@ it('two aliases of the chart in a parent chart get separate objects, and each ca
 
 it('the chart rejects a Helm release name that is too long, or that would give invalid node names', async () => {
   const template = (name: string) =>
-    $`helm template ${name} ${chart} --set readReplicas=16,backup.enabled=true`
+    $`helm template ${name} ${chart} --set ${withoutTls},readReplicas=16,backup.enabled=true`
   for (const name of ['fix--login', '1st', 'v1.2', 'a'.repeat(34)])
     await expect(template(name)).rejects.toThrow('set fullnameOverride')
   for (const name of ['trivet-1', 'a'.repeat(33)]) {
     for (const { kind, metadata, data } of parsed(await template(name))) {
       expect(metadata.name.length).toBeLessThanOrEqual(/StatefulSet|CronJob/.test(kind) ? 52 : 63)
-      if (kind === 'ConfigMap') await loaded(data['cluster.yml'])
+      if (kind === 'ConfigMap' && data !== undefined) await loaded(data['cluster.yml'])
     }
   }
 })
 
 it('the chart sets no user id on OpenShift, or on another platform that assigns user ids', async () => {
   const openShift = (values: string) =>
-    $`helm template trivet ${chart} --api-versions security.openshift.io/v1 --set ${values}`
+    $`helm template trivet ${chart} --api-versions security.openshift.io/v1 --set ${withoutTls},${values}`
   const ids = /runAsUser|runAsGroup|fsGroup:/
   expect(await openShift(allSwitches)).not.toMatch(ids)
   expect(await render(`${allSwitches},assignedUser=true`)).not.toMatch(ids)

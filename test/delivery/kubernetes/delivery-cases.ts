@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect } from '../../../src/sdk/index.ts'
 import { run, say, until, words } from './commands.ts'
-import type { Installation } from './installation.ts'
+import { type Installation, withoutTls } from './installation.ts'
 import { chart, releases } from './places.ts'
 import { assignedId, assignUserIds, startStorage } from './platform.ts'
 
@@ -37,6 +37,7 @@ export async function rendered(trivet: Installation): Promise<void> {
   await trivet.kubectl`delete statefulset trivet`
   await trivet.kubectl`delete pvc -l app=trivet`
   await trivet.untilNoPods()
+  await trivet.deleteMark()
 
   assert.match(await apply('restore.claim=trivet-backups'), /^restored 1 key/m)
   assert.match(await trivet.exec('trivet-0', 'trivet get greeting && trivet set greeting newer'), /^saved/)
@@ -62,11 +63,11 @@ export async function rotation(trivet: Installation): Promise<void> {
   assert.equal(await trivet.statusOf(leaked), 200)
   await using admin = await trivet.admin()
   const { secret } = await admin.rotateToken('backup')
-  await assert.rejects(trivet.upgrade(), /trivet-setup/)
+  await assert.rejects(trivet.upgrade(withoutTls), /trivet-setup/)
   say(await trivet.logged('job/trivet-setup', /The key "backup".*/))
   assert.deepEqual([await trivet.statusOf(leaked), await trivet.statusOf(secret)], [401, 200])
   await trivet.kubectl`patch secret trivet -p ${JSON.stringify({ stringData: { backup: secret } })}`
-  await trivet.upgrade()
+  await trivet.upgrade(withoutTls)
   await trivet.backUp('rotated')
   assert.deepEqual([await trivet.statusOf(leaked), await trivet.statusOf(secret)], [401, 200])
   say('the leaked secret gets 401, and the new one 200')
@@ -89,6 +90,7 @@ export async function aliases(trivet: Installation): Promise<void> {
     )
     const all = [
       ...names.map((name) => `${name}.replicas=1,${name}.resources.requests.cpu=250m`),
+      ...(from === chart ? names.map((name) => `${name}.${withoutTls}`) : []),
       ...values,
     ].join()
     await trivet.helm`upgrade --install shop ${parent} --wait --timeout 10m --set ${all}`

@@ -10,6 +10,9 @@ import { chart, type Release } from './places.ts'
 
 type Command = Parameters<typeof words>
 
+/** The value that the chart needs without a certificate. The charts of earlier releases refuse it. */
+export const withoutTls = 'tls.insecure=true'
+
 export class Installation {
   readonly namespace: string
   scheme: 'http' | 'https' = 'http'
@@ -36,7 +39,7 @@ export class Installation {
   /** Installs the chart with these values, and resolves with the chart's notes. */
   install(...values: readonly string[]): Promise<string> {
     say(`helm install ${values.join(' ')}`)
-    return this.helm`install trivet ${chart} --wait --timeout 10m ${firstFlags(values)}`
+    return this.helm`install trivet ${chart} --wait --timeout 10m ${firstFlags([withoutTls, ...values])}`
   }
 
   async installRelease(release: Release, ...values: readonly string[]): Promise<void> {
@@ -46,12 +49,17 @@ export class Installation {
   }
 
   render(...values: readonly string[]): Promise<string> {
-    return this.helm`template trivet ${chart} --skip-tests ${firstFlags(values)}`
+    return this.helm`template trivet ${chart} --skip-tests ${firstFlags([withoutTls, ...values])}`
   }
 
   async upgrade(...values: readonly string[]): Promise<void> {
     say(`helm upgrade ${values.join(' ')}`)
     await this.helm`upgrade trivet ${chart} --reuse-values --wait --timeout 10m ${flagsOf(values)}`
+  }
+
+  /** Deletes the mark that the cluster has run, so that empty pods begin a new cluster. */
+  async deleteMark(): Promise<void> {
+    await this.kubectl`patch configmap trivet-bootstrapped -p ${'{"data":null}'}`
   }
 
   async rollout(): Promise<void> {

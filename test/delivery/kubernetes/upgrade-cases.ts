@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { version } from '../../../src/runtime/version.ts'
 import { commandVersion, previousCommandVersion } from '../../../src/store/model/features.ts'
 import { $, say, until } from './commands.ts'
-import type { Installation } from './installation.ts'
+import { type Installation, withoutTls } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
 const previous = releases['0.8.0']
@@ -22,7 +22,8 @@ const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 const original = { wayBack: 'closed', commandVersion: previousCommandVersion, holders: [] }
 const finished = { wayBack: 'closed', commandVersion, holders: [] }
 
-/** The edit of kustomization.yaml that sets the hold. */
+/** The edits of kustomization.yaml that the manual describes. */
+const acceptPlainHttp = '/- Without TLS/d'
 const withHold = 's/^# patches:/patches:/'
 
 /**
@@ -36,14 +37,17 @@ export async function upgrade(trivet: Installation): Promise<void> {
   const load = await trivet.startLoad()
   await expectImage(trivet, previous.tag)
 
-  await applyKustomization(trivet, root, withHold)
+  await assert.rejects(applyKustomization(trivet, root, withHold), /Without TLS tokens cross the network/)
+  await applyKustomization(trivet, root, `${acceptPlainHttp}; ${withHold}`)
   await trivet.rollout()
   await expectImage(trivet, version)
   await expectStatus(trivet, { wayBack: 'open', holders: voters })
-  await applyKustomization(trivet, root)
+  await applyKustomization(trivet, root, acceptPlainHttp)
   await trivet.rollout()
   await expectStatus(trivet, finished)
   await trivet.expectMembers(3)
+  await applyKustomization(trivet, root, acceptPlainHttp)
+  assert.match(await trivet.kubectl`get configmap trivet-bootstrapped -o jsonpath={.data}`, /bootstrapped/)
   await load.finish()
 }
 
@@ -67,13 +71,13 @@ export async function rollback(trivet: Installation): Promise<void> {
   }
   await expectStage(previous.tag, original)
 
-  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
+  await trivet.upgrade('image.tag=', 'holdUpgrade=true', withoutTls)
   await expectStage(version, held)
   say('helm rollback')
   await trivet.helm`rollback trivet --wait --timeout 10m`
   await expectStage(previous.tag, original)
 
-  await trivet.upgrade('image.tag=', 'holdUpgrade=true')
+  await trivet.upgrade('image.tag=', 'holdUpgrade=true', withoutTls)
   await expectStage(version, held)
   await trivet.upgrade('holdUpgrade=false')
   await expectStage(version, finished)
@@ -91,7 +95,7 @@ export async function failure(trivet: Installation): Promise<void> {
   // The setup job fails because the Secret keeps the old value.
   await admin.rotateToken('backup')
   await assert.rejects(
-    trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 5m --set image.tag=,holdUpgrade=true`,
+    trivet.helm`upgrade trivet ${chart} --reuse-values --rollback-on-failure --timeout 5m --set image.tag=,holdUpgrade=true,${withoutTls}`,
     /has been rolled back.*trivet-setup/s,
   )
   await trivet.expectMembers(3)
@@ -104,12 +108,12 @@ export async function tooOld(trivet: Installation): Promise<void> {
   await trivet.installRelease(tooOldRelease)
   const load = await trivet.startLoad()
   const before = await trivet.processes()
-  const refusal = await trivet.upgrade('holdUpgrade=true').catch(String)
+  const refusal = await trivet.upgrade('holdUpgrade=true', withoutTls).catch(String)
   say(String(refusal))
   assert.match(String(refusal), /run trivet:0\.5\.0, .* first finish an upgrade to image\.tag=0\.7\.7/)
   assert.deepEqual(await trivet.restartedSince(before), [])
 
-  await trivet.upgrade(`image.tag=${throughRelease.tag}`)
+  await trivet.upgrade(`image.tag=${throughRelease.tag}`, withoutTls)
   await expectStatus(trivet, original)
   await trivet.upgrade('image.tag=')
   await trivet.expectMembers(3)
@@ -127,7 +131,7 @@ export async function tooOldKustomize(trivet: Installation): Promise<void> {
   await trivet.rollout()
   const load = await trivet.startLoad()
   const before = await trivet.processes()
-  await applyKustomization(trivet, root)
+  await applyKustomization(trivet, root, acceptPlainHttp)
   say(await trivet.logged('trivet-2', /[^"]*0\.5\.0[^"]*stop all nodes[^"]*/))
   await load.progress(100)
   assert.deepEqual(await trivet.restartedSince(before), ['trivet-2'])
@@ -135,7 +139,7 @@ export async function tooOldKustomize(trivet: Installation): Promise<void> {
 
   await trivet.kubectl`scale statefulset trivet --replicas 0`
   await trivet.untilNoPods()
-  await applyKustomization(trivet, root)
+  await applyKustomization(trivet, root, acceptPlainHttp)
   await trivet.expectMembers(3)
   await expectImage(trivet, version)
   await expectStatus(trivet, finished)

@@ -111,6 +111,7 @@ test.concurrent("after the same backup is restored twice, no lock's fencing toke
     const { data } = cluster.node('n1')
     for (const name of await readdir(data))
       if (name !== 'peer.key') await rm(join(data, name), { recursive: true })
+    await rm(`${cluster.configPath}.bootstrapped`)
     cluster.start('n1')
     await cluster.ready()
     // Waits until both clients have reconnected to the empty cluster.

@@ -96,6 +96,7 @@ it("a cluster that has lost all its volumes is restored from the backup job's co
   await cluster.kill('n1')
   const { data } = cluster.node('n1')
   await rm(data, { recursive: true })
+  await rm(`${cluster.configPath}.bootstrapped`)
   await cluster.ensurePeerKey('n1')
   await cluster.writeConfiguration()
   cluster.start('n1')

@@ -16,6 +16,8 @@ rules:
     verbs: [get]
   # In a Role this is only its own namespace. No pod may wait for its quorum while that is being deleted.
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  # The mark that the cluster has run.
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-bootstrapped], verbs: [get, patch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -17,3 +17,9 @@ data:
       {{- end }}
       {{- end }}
 {{- end }}
+---
+# The pods leave a mark here once the cluster has run. While it is here, pods with empty volumes begin no new cluster.
+# This manifest has no `data`, so that an upgrade keeps the mark.
+apiVersion: v1
+kind: ConfigMap
+{{ include "trivet.metadata" (dict "root" $ "name" (print $name "-bootstrapped") "app" $name) }}

@@ -81,6 +81,7 @@ spec:
             - name: TRIVET_ENDPOINTS
               value: {{ include "trivet.endpoint" $ }} {{ $scheme }}://$(TRIVET_NODE).{{ $pool }}.{{ $.Release.Namespace }}.svc:7001
             - { name: TRIVET_STATEFUL_SET, value: {{ $name }} }
+            - { name: TRIVET_BOOTSTRAP_CONFIG_MAP, value: {{ $name }}-bootstrapped }
             # For a restore of one store from a pipe. An emptyDir would stop `kubectl drain`.
             - { name: TMPDIR, value: /var/lib/trivet }
             {{- if $.Values.holdUpgrade }}
