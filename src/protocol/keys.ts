@@ -46,11 +46,26 @@ export const Touched = Type.Object(
 export type Touched = Type.Static<typeof Touched>
 
 export const RangeDeleted = Type.Object(
-  { revision: Revision, deleted: Type.Integer({ minimum: 0 }) },
+  {
+    revision: Revision,
+    deleted: Type.Integer({ minimum: 0 }),
+    /** The number of keys that have stayed because they belong to locks. Absent if there are none. */
+    sparedLocks: Type.Optional(
+      Type.Integer({ minimum: 1, description: 'The keys of locks that have stayed in the range' }),
+    ),
+  },
   { title: 'RangeDeleted', description: 'How many keys were deleted' },
 )
 
 export type RangeDeleted = Type.Static<typeof RangeDeleted>
+
+/** The fields by which a caller has a range delete refused, instead of losing something by it. */
+export type RangeDeleteGuards = {
+  /** Refuses a delete that the store's history could not keep. */
+  readonly keepHistory?: boolean | undefined
+  /** Refuses the delete in a cluster that does not spare locks yet, because its upgrade has not finished. */
+  readonly locks?: 'spare' | undefined
+}
 
 export const Session = Type.Object(
   { session: Type.String({ description: 'Its id, for the header Trivet-Session' }) },

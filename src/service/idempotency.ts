@@ -97,6 +97,8 @@ function digestOf(command: DataCommand): Uint8Array {
   switch (command.type) {
     case 'deleteRange':
       hashFields(hasher, [command.type, command.store, toBase64(command.prefix), ...boundsToHash(command)])
+      // A caller may answer a refusal by leaving the flag out, and must not get the stored refusal for that.
+      if (command.keepsHistory) hashFields(hasher, ['keepsHistory'])
       break
     case 'transaction':
       hashFields(hasher, [command.type, command.if.length, command.then.length, command.else.length])

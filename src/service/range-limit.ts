@@ -1,30 +1,32 @@
-// Refuses a range delete of more keys than the setting `limits.atomicKeys` allows. The keys are counted
-// before the command enters the log.
+// Enforces the setting `limits.atomicKeys` for range deletes. A command carries the limit as `maxKeys`, and the
+// state machine refuses it.
 //
-// The state machine cannot enforce this setting: nodes may be configured differently, and their states would
-// then diverge. It enforces only the fixed limit of the log format. The count here is approximate, because it
-// misses keys that are written meanwhile, and keys that this node has not applied yet.
+// Until an upgrade to the feature `guardedRangeDeletes` has finished, the keys are counted here instead, before
+// the command enters the log. That count misses keys that are written meanwhile.
 
 import type { Budget } from '../budget/budget.ts'
 import { memoryWaitOptionsForWrite } from '../budget/costs.ts'
 import { listedItemOverheadBytes } from '../budget/reserved-page.ts'
-import { TrivetError } from '../protocol/errors.ts'
 import type { Operation } from '../store/model/commands.ts'
+import { supports } from '../store/model/features.ts'
 import { formatLimits } from '../store/model/limits.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
 import type { KeyRangeBounds } from './limits.ts'
 import type { Permit } from './permit.ts'
 import { scanPageLimits } from './reads.ts'
+import { atomicKeysError } from './refusals.ts'
 
 type StoreRange = KeyRangeBounds & { readonly store: string }
 
 /** The memory to reserve for one page of keys, in bytes. */
 const pageMemoryBytes = scanPageLimits.maxBytes + scanPageLimits.limit * listedItemOverheadBytes
 
+type LimitField = { readonly maxKeys?: number }
+
 /**
- * Checks range deletes against the key limit. The caller must have authorized the deletes. `checkRange` and
- * `checkBranch` reject with `range-too-large`, with `overloaded`, or with the errors of `NodeApi.barrier`.
+ * Returns the field by which a command gets the limit. The caller must have authorized the deletes. During an
+ * upgrade the methods reject with `range-too-large`, with `overloaded`, or with the errors of `NodeApi.barrier`.
  */
 export class RangeDeleteLimit extends ServicePart {
   readonly #budget: Budget
@@ -36,24 +38,27 @@ export class RangeDeleteLimit extends ServicePart {
     this.#maxKeys = context.limits.atomicKeys ?? formatLimits.rangeKeys
   }
 
-  /**
-   * Whether the setting `limits.atomicKeys` is stricter than the fixed limit of the log format. Callers need
-   * these checks only then, because the state machine enforces the fixed limit itself.
-   */
+  /** Whether the setting is stricter than the fixed limit of the log format. Only then is a limit needed. */
   get isStricterThanLogFormat(): boolean {
     return this.#maxKeys < formatLimits.rangeKeys
   }
 
-  /** Rejects if a range of the permit's store has more keys than the limit. */
-  checkRange(permit: Permit, bounds: KeyRangeBounds): Promise<void> {
-    return this.#checkRanges(permit, [{ ...bounds, store: permit.store }])
+  /** Limits the delete of a range of the permit's store. */
+  limitRange(permit: Permit, bounds: KeyRangeBounds): Promise<LimitField> {
+    return this.#limit(permit, [[{ ...bounds, store: permit.store }]])
   }
 
-  /**
-   * Rejects if the prefixes that one branch of a transaction deletes have more keys together than the limit.
-   */
-  checkBranch(permit: Permit, branch: readonly Operation[]): Promise<void> {
-    return this.#checkRanges(permit, deletedPrefixes(branch))
+  /** Limits the keys that the prefixes of each branch of a transaction have together. */
+  limitBranches(permit: Permit, branches: readonly (readonly Operation[])[]): Promise<LimitField> {
+    return this.#limit(permit, branches.map(deletedPrefixes))
+  }
+
+  async #limit(permit: Permit, rangesByBranch: readonly (readonly StoreRange[])[]): Promise<LimitField> {
+    if (rangesByBranch.every((ranges) => ranges.length === 0)) return {}
+    if (supports(this.node.state.versionInForce, 'guardedRangeDeletes')) return { maxKeys: this.#maxKeys }
+    // All branches are checked, because only the state machine knows which is taken.
+    for (const ranges of rangesByBranch) await this.#checkRanges(permit, ranges)
+    return {}
   }
 
   async #checkRanges(permit: Permit, ranges: readonly StoreRange[]): Promise<void> {
@@ -63,12 +68,7 @@ export class RangeDeleteLimit extends ServicePart {
     // trip.
     await this.node.barrier({ deadline: permit.deadline, signal: permit.signal })
     if (!(await this.#exceedsKeyLimit(permit, ranges))) return
-    const limit = this.#maxKeys
-    throw new TrivetError(
-      'range-too-large',
-      `One request can delete at most ${limit} keys, because of limits.atomicKeys: delete smaller ranges, or raise that setting`,
-      { limit },
-    )
+    throw atomicKeysError(this.#maxKeys)
   }
 
   /**

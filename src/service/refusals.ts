@@ -142,6 +142,31 @@ function quotaMessage(
   return `${subjectText} must stay within its quota of ${limit} ${field === 'maxKeys' ? 'keys' : 'bytes'}: delete keys, or raise ${field}`
 }
 
+export function atomicKeysError(limit: number | undefined, index?: number): TrivetError {
+  return new TrivetError(
+    'range-too-large',
+    `One request can delete at most ${limit} keys, because of limits.atomicKeys: delete smaller ranges, or raise that setting`,
+    { limit, index },
+  )
+}
+
+/** The refusal of a range delete with `keepHistory`. `limit` and `actual` are bytes of the history. */
+export function notUndoableError(
+  store: string,
+  exceeded: 'historyBytes' | 'budget of histories',
+  { limit, actual }: Pick<ErrorDetails, 'limit' | 'actual'>,
+): TrivetError {
+  const [cause, advice] =
+    exceeded === 'historyBytes'
+      ? ['its size limit allows', "raise the store's historyBytes"]
+      : ['the nearly full disks allow', 'free disk space, delete a smaller range']
+  return new TrivetError(
+    'quota-exceeded',
+    `The delete could not be undone, because it would add ${actual} bytes to the history of ${store}, and ${cause} ${limit}: ${advice}, or delete without undo`,
+    { field: 'keepHistory', limit, actual },
+  )
+}
+
 export function valueTooLarge(details: ErrorDetails): TrivetError {
   return new TrivetError('value-too-large', `A value must have at most ${details.limit} bytes`, details)
 }
@@ -178,6 +203,8 @@ export function errorForRefusal(
     case 'no-such-lease':
       return noSuchLease(index)
     case 'quota-exceeded':
+      if (field === 'historyBytes' || field === 'budget of histories')
+        return notUndoableError(store, field, { limit, actual: used })
       if (field === 'keys of a user' || field === 'bytes of a user') {
         const unit = field === 'keys of a user' ? 'keys' : 'bytes'
         const message = `The write would exceed this user's quota of ${limit} ${unit}, with ${used ?? `more than ${limit}`} in use: delete keys${unit === 'keys' ? '' : ', or shorten values'}`
@@ -203,6 +230,7 @@ export function errorForRefusal(
     case 'overflow':
       return errorWithMessage('The sum does not fit into a signed 64-bit integer')
     case 'range-too-large':
+      if (field === 'atomicKeys') return atomicKeysError(limit, index)
       return errorWithMessage(
         `One request can delete at most ${limit} keys, of ${formatLimits.rangeKeyBytes / 2 ** 20} MiB together without their values: delete smaller ranges`,
       )

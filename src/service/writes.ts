@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import type { NodeApi, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { RangeDeleteGuards } from '../protocol/keys.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
 import { supports } from '../store/model/features.ts'
 import { identityOf, teamOf } from '../store/model/identity.ts'
@@ -14,7 +15,7 @@ import { checkBounds, checkKey, checkValueSize, type KeyRangeBounds } from './li
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
 import type { RangeDeleteLimit } from './range-limit.ts'
-import { type CommandSender, requireTrivetError } from './refusals.ts'
+import { type CommandSender, invalid, requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
 
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
@@ -26,6 +27,8 @@ export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
 export type WriteReply<Type extends KeyWrite['type'] = KeyWrite['type']> = Reply<
   (typeof operations)[Type]['resultType']
 >
+
+export type RangeToDelete = KeyRangeBounds & RangeDeleteGuards
 
 /** A write with the permit for its store. */
 export type PermittedWrite = Write & { readonly permit: Permit }
@@ -108,17 +111,17 @@ export class Writes extends ServicePart {
   /** Deletes a range of the permit's store atomically. Without bounds, it deletes all keys of the store. */
   async deleteRange(
     permit: Permit,
-    bounds: KeyRangeBounds,
+    range: RangeToDelete,
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
-    const { command } = await this.prepareRangeDelete(permit, bounds, idempotency)
+    const { command } = await this.prepareRangeDelete(permit, range, idempotency)
     return new Reply(await this.node.execute(command, permit), 'rangeDeleted', permit)
   }
 
   /** Authorizes and validates a range delete, and builds its command. */
   async prepareRangeDelete(
     initialPermit: Permit,
-    bounds: KeyRangeBounds,
+    { keepHistory, locks, ...bounds }: RangeToDelete,
     idempotency: Idempotency | undefined,
   ): Promise<{ readonly command: DataCommand }> {
     const { prefix = new Uint8Array(0), start, end } = bounds
@@ -127,7 +130,11 @@ export class Writes extends ServicePart {
       : await this.auth.reauthorizeAfterBarrier(initialPermit)
     permit.requireGrant('read-write', prefix)
     checkBounds(bounds, this.limits)
-    if (this.#rangeLimit.isStricterThanLogFormat) await this.#rangeLimit.checkRange(permit, bounds)
+    const newField = keepHistory ? 'keepHistory' : locks && 'locks'
+    if (newField && !supports(this.node.state.versionInForce, 'guardedRangeDeletes'))
+      await this.#refuseUntilUpgraded(permit, newField)
+    const rangeLimit =
+      this.#rangeLimit.isStricterThanLogFormat && (await this.#rangeLimit.limitRange(permit, bounds))
     this.auth.tokenLoad.countWrites(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {
@@ -137,8 +144,18 @@ export class Writes extends ServicePart {
       prefix,
       ...(start && { start }),
       ...(end && { end }),
+      ...rangeLimit,
+      ...(keepHistory && { keepsHistory: true as const }),
     } as const
     return { command: withRequestId(command, idempotency) }
+  }
+
+  /** Refuses a field as a node of the previous release does, so that clients handle both alike. */
+  async #refuseUntilUpgraded({ deadline, signal }: Permit, field: string): Promise<void> {
+    // The upgrade may have finished in an entry that this node has not applied yet.
+    await this.node.barrier({ deadline, signal })
+    if (supports(this.node.state.versionInForce, 'guardedRangeDeletes')) return
+    throw invalid(field, `${field} needs a finished upgrade of all nodes: finish it, or leave ${field} out`)
   }
 
   /**

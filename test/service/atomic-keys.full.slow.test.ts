@@ -4,7 +4,7 @@
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { NodeBackend } from '../../src/embedded/node-backend.ts'
-import { type Client, connect, op, type Store } from '../../src/sdk/index.ts'
+import { type Client, check, connect, op, type Store } from '../../src/sdk/index.ts'
 import { TransactionBuilder } from '../../src/sdk/transactions/transaction.ts'
 import { createService } from '../../src/service/service.ts'
 import { hashSecret } from '../../src/service/tokens.ts'
@@ -108,6 +108,7 @@ describe.each([
       ).rejects.toMatchObject(rangeTooLarge)
       await expect(
         transaction()
+          .if(check.absent(store.name, 'b/'))
           .onFailure(...tooMany)
           .commit(),
       ).rejects.toMatchObject(rangeTooLarge)

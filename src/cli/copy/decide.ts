@@ -1,6 +1,6 @@
 // Decides what a copy or move does with one key.
 
-import { isLeasedOrLock, isLockKey } from '../../sdk/locks/lock-keys.ts'
+import { isLeasedOrLock, isLockKey } from '../../sdk/keys/lock-keys.ts'
 import { isMediaType } from '../../service/input/media-type.ts'
 
 /** A key in a store. If the job has `isPrefix`, it stands for all keys with that prefix. */

@@ -2,7 +2,7 @@
 // anyone who can write keys could run code through them.
 
 import { isUtf8 } from 'node:buffer'
-import { isLockKey } from '../../sdk/locks/lock-keys.ts'
+import { isLockKey } from '../../sdk/keys/lock-keys.ts'
 import { textOf } from '../../sdk/model/entry.ts'
 import type { Entry } from '../../sdk/model/types.ts'
 import { bytesText } from '../progress-bar.ts'

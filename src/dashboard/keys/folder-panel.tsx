@@ -3,6 +3,7 @@
 
 import { useState } from 'preact/hooks'
 import type { KeyCount } from '../../protocol/levels.ts'
+import { TrivetError } from '../../sdk/index.ts'
 import { ChoiceButtons } from '../choice.tsx'
 import { folderCommands } from '../command-lines.ts'
 import { Commands } from '../commands.tsx'
@@ -17,6 +18,7 @@ import { useSession } from '../session.ts'
 import { NoHistory } from './history/change-facts.tsx'
 import { PrefixHistory } from './history/prefix-history.tsx'
 import { RestoreDialog } from './history/restore-dialog.tsx'
+import { Checkbox } from './history/undo-dialog.tsx'
 import { KeyTable } from './key-table.tsx'
 import type { KeySelection } from './key-tree.ts'
 
@@ -104,9 +106,30 @@ function PrefixSummary(selected: KeySelection) {
 
 function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: () => void }) {
   const { client } = useSession()
-  const { value: keyCount, failure, isLoading } = useKeyCount({ root, prefix })
+  const store = client.store(root.store)
+  const {
+    value: plan,
+    failure,
+    isLoading,
+  } = useQuery((signal) => store.deleteRange({ prefix }, { dryRun: true, signal }), [root.store, prefix], {
+    trigger: 'writes',
+    countKeysRead: ({ deleted }) => deleted,
+  })
+  const [isUndoRefused, setIsUndoRefused] = useState(false)
+  const [isWithoutUndo, setIsWithoutUndo] = useState(false)
   const label = keyLabel(prefix)
-  const keyCountText = keyCount && formatCount(keyCount.count, 'key')
+  const keyCountText = plan && formatCount(plan.deleted, 'key')
+  const deleteKeys = () =>
+    store
+      .deleteRange({ prefix }, { keepHistory: root.historyFrom !== undefined && !isWithoutUndo })
+      .catch((error: unknown) => {
+        if (!(error instanceof TrivetError) || error.field !== 'keepHistory') throw error
+        setIsUndoRefused(true)
+        if (error.code !== 'invalid-request') throw error
+        throw new Error(
+          "Until the cluster's upgrade has finished, this delete also removes locks, and may be too large to undo.",
+        )
+      })
   return (
     <Confirmation
       title="Delete keys by prefix"
@@ -116,7 +139,16 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
       submitLabel={keyCountText === undefined ? 'Delete' : `Delete ${keyCountText}`}
       canSubmit={keyCountText !== undefined}
       close={close}
-      onSubmit={() => client.store(root.store).deleteRange({ prefix })}
+      onSubmit={deleteKeys}
+      belowFailure={
+        isUndoRefused && (
+          <Checkbox
+            label="Delete without undo, even if that erases the store's history"
+            value={isWithoutUndo}
+            setValue={setIsWithoutUndo}
+          />
+        )
+      }
     >
       <p role="status">
         {isLoading && 'Counting…'}
@@ -124,7 +156,8 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
           <>
             This deletes <b>{keyCountText}</b> with the prefix <b>{label}</b> from <b>{root.store}</b>, and
             any that are added before you confirm.{' '}
-            {root.historyFrom === undefined
+            {plan?.sparedLocks !== undefined && 'The keys of held locks stay. '}
+            {root.historyFrom === undefined || isWithoutUndo
               ? 'Only a backup can restore them.'
               : "A revert restores them while they are in the store's history, which is limited in time and size."}
           </>

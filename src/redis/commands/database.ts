@@ -1,6 +1,7 @@
 // The commands that work on all keys of a database, as they run in a transaction or a Lua script. When a
 // client sends one of them alone, `session/listing.ts` executes it in pages instead.
 
+import { lockKeyMarker } from '../../protocol/undo.ts'
 import { type KeyView, toLatin1 } from '../../service/scripts/key-view.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError, syntaxError } from '../resp/errors.ts'
@@ -96,7 +97,9 @@ const flushCommand: CommandSpec = {
   access: 'write',
   run: (args, view) => {
     checkFlushOptions(args)
-    for (const key of view.keys(emptyPrefix)) view.delete(key)
+    // The keys of locks stay, as they do in a range delete.
+    for (const key of view.keys(emptyPrefix))
+      if (!key.includes(lockKeyMarker) || view.get(key)?.expires === undefined) view.delete(key)
     return okReply
   },
 }

@@ -109,6 +109,7 @@ const fetchedAloneAndEndsGroup = { needsOwnFetch: always, endsFetchGroup: true }
 const garbageCollectionDefaults = { ...fetchedAlone, canGrowState: never, isGarbageCollection: true } as const
 
 const rangeBoundShape = sinceFeature('rangeBounds', parts.withUndefinedAsNull(optional(bytes)))
+const rangeLimitShape = sinceFeature('guardedRangeDeletes', optional(count))
 const invalidLeaseMessage = 'A lease must have an id, and a ttl above 0'
 const leaseIdShape = checkedShape(isLeaseId, invalidLeaseMessage)
 const subjectShareShape = withCheck(
@@ -135,13 +136,20 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   deleteRange: {
     typeCode: 6,
     firstVersion: baseline,
-    requiredVersion: ({ start, end }) =>
-      start === undefined && end === undefined ? baseline : featureVersions.rangeBounds,
+    requiredVersion: ({ start, end, maxKeys, keepsHistory }) => {
+      if (maxKeys !== undefined || keepsHistory !== undefined) return featureVersions.guardedRangeDeletes
+      return start === undefined && end === undefined ? baseline : featureVersions.rangeBounds
+    },
     shape: shapeOfRetryableCommand({
       store: text,
       prefix: bytes,
       start: rangeBoundShape,
       end: rangeBoundShape,
+      maxKeys: rangeLimitShape,
+      keepsHistory: sinceFeature(
+        'guardedRangeDeletes',
+        optional(checkedShape((field) => field === true, 'keepsHistory must be true')),
+      ),
     }),
     canGrowState: never,
     ...fetchedAlone,
@@ -149,18 +157,19 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   transaction: {
     typeCode: 7,
     firstVersion: baseline,
-    // Only the operations determine the version, and the conditions do not. Even a condition on the empty key
-    // is safe on an older member, which correctly finds that no such key exists.
+    // The conditions do not affect the version. Even a condition on the empty key is safe on an older member,
+    // which correctly finds that no such key exists.
     requiredVersion: (command, commonVersion) =>
       [...command.then, ...command.else].reduce<number>(
         (highest, operation) => Math.max(highest, operationVersion(operation, commonVersion)),
-        baseline,
+        command.maxKeys === undefined ? baseline : featureVersions.guardedRangeDeletes,
       ),
     shape: shapeOfRetryableCommand({
       if: listOf(parts.transactionConditionShape),
       // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; no shape can be called.
       then: parts.branchShape,
       else: parts.branchShape,
+      maxKeys: rangeLimitShape,
     }),
     canGrowState: (command) =>
       [...command.then, ...command.else].some(({ type }) => operations[type].canGrowState),

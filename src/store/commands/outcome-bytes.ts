@@ -9,8 +9,9 @@
 //   transaction  results u16 | result...
 //   committed    length u16 | reply
 //   conflict     length u16 | key
+//   rangeDeleted deleted u32 | sparedLocks u32
 //
-// `field`, `index`, `used`, `reply` and `key` are present only if their flag is set.
+// `field`, `index`, `used`, `reply`, `key` and `sparedLocks` are present only if their flag is set.
 
 import assert from 'node:assert/strict'
 import { isErrorCode } from '../../protocol/errors.ts'
@@ -137,7 +138,8 @@ function bodySize(outcomeOrResult: OutcomeOrResult): number {
   if (outcomeOrResult.type === 'transaction')
     return cachedBytesOf(outcomeOrResult.results)?.length ?? resultsSize(outcomeOrResult.results)
   const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
-  if (numericField !== undefined) return bytesByNumberFormat[numericField[1]]
+  if (numericField !== undefined)
+    return bytesByNumberFormat[numericField[1]] + (optionalCountOf(outcomeOrResult) === undefined ? 0 : 4)
   const body = bodyFieldName && fieldOf(outcomeOrResult, bodyFieldName)
   return body instanceof Uint8Array ? 2 + body.length : 0
 }
@@ -170,9 +172,12 @@ function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number)
   const { numericField, bodyFieldName } = layoutByOutcomeType[outcomeOrResult.type]
   if (numericField !== undefined) {
     const value = fieldOf(outcomeOrResult, numericField[0]) ?? 0
-    return typeof value === 'bigint'
-      ? row.writeBigInt64BE(value, start)
-      : row.writeUIntBE(Number(value), start, bytesByNumberFormat[numericField[1]])
+    const end =
+      typeof value === 'bigint'
+        ? row.writeBigInt64BE(value, start)
+        : row.writeUIntBE(Number(value), start, bytesByNumberFormat[numericField[1]])
+    const count = optionalCountOf(outcomeOrResult)
+    return count === undefined ? end : row.writeUInt32BE(Number(count), end)
   }
   const body = bodyFieldName && fieldOf(outcomeOrResult, bodyFieldName)
   if (!(body instanceof Uint8Array)) return start
@@ -194,6 +199,11 @@ function writeRefusal(
   }
   if (index !== undefined) at = row.writeUInt16BE(index, at)
   return used === undefined ? at : row.writeUIntBE(used, at, 6)
+}
+
+function optionalCountOf(outcomeOrResult: OutcomeOrResult): unknown {
+  const { optionalCount } = layoutByOutcomeType[outcomeOrResult.type]
+  return optionalCount && fieldOf(outcomeOrResult, optionalCount)
 }
 
 function fieldOf(outcomeOrResult: Readonly<Record<string, unknown>>, name: string): unknown {
@@ -259,6 +269,8 @@ function readFields(source: ByteReader, transactionRevision: number | undefined)
       format === 'int64' ? source.take(8).readBigInt64BE() : source.uint(bytesByNumberFormat[format])
     if (format !== 'expiry' || value !== 0) fields[name] = value
   }
+  if (layout.optionalCount !== undefined && hasFlag(layout.optionalCount))
+    fields[layout.optionalCount] = source.uint(4)
   if (layout.bodyFieldName !== undefined && hasFlag(layout.bodyFieldName))
     fields[layout.bodyFieldName] = Buffer.from(source.take(source.uint(2)))
   if (type === 'transaction')

@@ -66,8 +66,10 @@ export function keepsHistory(store: OpenStore): boolean {
   return store.definition.history !== undefined && isOpen(store)
 }
 
+type RecordSize = Pick<RecordMetadata, 'contentType' | 'size'>
+
 /** Estimates how many bytes a history writes for the delete of this record. */
-export function historyBytesOfDelete(keyBytes: number, { contentType, size }: RecordMetadata): number {
+export function historyBytesOfDelete(keyBytes: number, { contentType, size }: RecordSize): number {
   const chargedValueBytes = size < deleteCostParameters.valueBytes ? size : 0
   return (
     deleteCostParameters.fixedBytes +
@@ -75,6 +77,21 @@ export function historyBytesOfDelete(keyBytes: number, { contentType, size }: Re
     contentType.length +
     chargedValueBytes
   )
+}
+
+/**
+ * Estimates by how many bytes the delete of this record makes a history larger. Unlike `historyBytesOfDelete`,
+ * it includes a large value, which the history takes over without writing it. A range delete also stores its
+ * author's name for each key.
+ */
+export function historyGrowthOfDelete(keyBytes: number, metadata: RecordSize): number {
+  const { size } = metadata
+  return historyBytesOfDelete(keyBytes, metadata) + (size < deleteCostParameters.valueBytes ? 0 : size)
+}
+
+/** The most bytes that one delete may add to a history of this size limit, without being trimmed in part. */
+export function maxUndoableBytes(historyBytes = defaultHistoryBytes): number {
+  return Math.floor(historyBytes * (1 - trimHysteresisFraction))
 }
 
 /**

@@ -156,6 +156,14 @@ export type AdminCommand = ClientCommandFields &
     | { readonly type: 'removeApp'; readonly app: string }
   )
 
+type RangeLimitField = {
+  /**
+   * The most live keys that the command may delete by range or prefix. It is the setting `limits.atomicKeys` of
+   * the node that received the request, and travels in the command because nodes may differ in it.
+   */
+  readonly maxKeys?: number
+}
+
 /** The writes that a client may retry, because they can carry a request id. */
 export type RetryableCommand =
   | KeyCommand
@@ -163,19 +171,23 @@ export type RetryableCommand =
    * Deletes the keys that begin with the prefix, from `start` (inclusive) to `end` (exclusive). The command
    * is refused if the range has more than 100,000 keys. An empty prefix without bounds means the whole store.
    */
-  | (ClientCommandFields & {
-      readonly type: 'deleteRange'
-      readonly store: string
-      readonly prefix: Uint8Array
-      readonly start?: Uint8Array
-      readonly end?: Uint8Array
-    })
-  | (ClientCommandFields & {
-      readonly type: 'transaction'
-      readonly if: readonly TransactionCondition[]
-      readonly then: readonly Operation[]
-      readonly else: readonly Operation[]
-    })
+  | (ClientCommandFields &
+      RangeLimitField & {
+        readonly type: 'deleteRange'
+        readonly store: string
+        readonly prefix: Uint8Array
+        readonly start?: Uint8Array
+        readonly end?: Uint8Array
+        /** Refuses the delete if the store has a history that could not keep the deleted records. */
+        readonly keepsHistory?: true
+      })
+  | (ClientCommandFields &
+      RangeLimitField & {
+        readonly type: 'transaction'
+        readonly if: readonly TransactionCondition[]
+        readonly then: readonly Operation[]
+        readonly else: readonly Operation[]
+      })
   | AdminCommand
   | (ClientCommandFields & LeaseAction)
 

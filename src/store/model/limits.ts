@@ -38,6 +38,11 @@ const replicatedLimits = {
    * immediately, like a small delete.
    */
   tombstones: 16,
+  /**
+   * The most keys of locks that a stored tombstone leaves out of its ranges, because each of them makes its row
+   * longer. A delete that spares more removes its rows immediately.
+   */
+  tombstoneGaps: 1000,
   /** The most bytes of values that one branch of a transaction may read. */
   readBytes: maxReadBytes,
   /** The most keys that one script may list, summed over all its listings. */

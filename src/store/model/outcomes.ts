@@ -50,7 +50,21 @@ export const refusedFields = [
   'idempotency keys of a subject',
   'keys of a user',
   'bytes of a user',
+  'atomicKeys',
+  'historyBytes',
+  'budget of histories',
 ] as const
+
+/** `sparedLocks` counts the keys of locks that have stayed in the range, and is absent instead of 0. */
+export type RangeDeleted = {
+  readonly type: 'rangeDeleted'
+  readonly deleted: number
+  readonly sparedLocks?: number
+}
+
+export function rangeDeleted(deleted: number, sparedLocks: number): RangeDeleted {
+  return { type: 'rangeDeleted', deleted, ...(sparedLocks > 0 && { sparedLocks }) }
+}
 
 /** The result of one operation of a transaction. */
 export type OperationResult =
@@ -61,7 +75,7 @@ export type OperationResult =
   | { readonly type: 'deleted'; readonly deleted: boolean }
   | { readonly type: 'incremented'; readonly value: bigint }
   | { readonly type: 'touched'; readonly expires?: LogTime; readonly revision?: number }
-  | { readonly type: 'rangeDeleted'; readonly deleted: number }
+  | RangeDeleted
   /**
    * Stands in for the result of a `get` or `head` in the response to a retried transaction, because the state
    * does not store the items that the first attempt read. `revision` is 0 if the key did not exist.
@@ -85,7 +99,7 @@ export type Outcome = (
    * touch.
    */
   | { readonly type: 'touched'; readonly expires?: LogTime; readonly revision?: number }
-  | { readonly type: 'rangeDeleted'; readonly revision: number; readonly deleted: number }
+  | (RangeDeleted & { readonly revision: number })
   /**
    * `succeeded` is true if the branch `then` ran. `revision` is the revision of the writes, or the state's
    * current revision if the transaction wrote nothing.

@@ -131,6 +131,11 @@ export function subtractRanges(
   return remainingRanges
 }
 
+/** Returns the range that contains only this row. Appending a zero byte gives the next possible name. */
+export function rangeOfRow(name: string): RowNameRange {
+  return { from: name, to: `${name}\0` }
+}
+
 export function nameRangeOf({ gte, lt }: RecordRange): RowNameRange {
   return { from: rowName(gte), to: rowName(lt) }
 }

@@ -14,6 +14,7 @@ import {
   nameRangeOf,
   overlappingTombstones,
   type RowNameRange,
+  rangeOfRow,
   rangesContain,
   subtractRanges,
   type Tombstone,
@@ -103,9 +104,7 @@ export class TombstoneTable {
       const visibleRowNames = this.#visibleRowsByTombstone.get(tombstone)?.visibleRowNames
       if (visibleRowNames === undefined || visited.has(tombstone)) return []
       visited.add(tombstone)
-      // Appending a zero byte gives the next possible name, so each of these ranges contains exactly one row.
-      const visibleRows = [...visibleRowNames].sort().map((from) => ({ from, to: `${from}\0` }))
-      return subtractRanges(tombstone.ranges, visibleRows)
+      return subtractRanges(tombstone.ranges, [...visibleRowNames].sort().map(rangeOfRow))
     })
     return unionOfRanges(hiddenRanges)
   }

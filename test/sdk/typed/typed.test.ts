@@ -134,15 +134,21 @@ it('a typed store neither shows nor deletes the internal keys of locks under its
   expect((await store.count()).count).toBe(3)
 })
 
-// The keys of locks lie between the store's keys, and are neither counted nor reported as deleted.
-it('deleteRange on a typed store needs atomic: false to delete more than 1,000 keys', async () => {
+it('deleteRange on a typed store deletes more than 1,000 keys in one revision, and never a lock', async () => {
   const jobs = store.typed(z.number(), { prefix: 'jobs/' })
   const keys = Array.from({ length: 1001 }, (_, at) => [`jobs/${at}`, `jobs/${at}/.lock/a`]).flat()
   for (const part of [keys.slice(0, 1000), keys.slice(1000, 2000), keys.slice(2000)])
-    await store.setMany(part.map((key) => [key, '1']))
-  await expect(jobs.deleteRange({ all: true })).rejects.toThrow('atomic: false')
-  expect((await jobs.count()).count).toBe(1001)
-  expect(await jobs.deleteRange({ all: true }, { atomic: false })).toMatchObject({ deleted: 1001 })
+    await store.setMany(
+      part.map((key) => [key, '1']),
+      { ttl: '1h' },
+    )
+  const { revision } = await store.count()
+  expect(await jobs.deleteRange({ prefix: '7/.lock/' })).toEqual({ revision, deleted: 0 })
+  expect(await jobs.deleteRange({ all: true })).toEqual({
+    revision: revision + 1,
+    deleted: 1001,
+    sparedLocks: 1001,
+  })
 })
 
 it.each([true, false])(

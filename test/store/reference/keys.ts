@@ -51,21 +51,40 @@ export function changeKey(model: Model, command: KeyCommand, token: Token): Outc
   return { ...result, revision: model.revision } as Outcome
 }
 
-export function refuseRange(model: Model, keys: readonly string[]): Refused | undefined {
+type FoundStore = { readonly store: ModelStore; readonly within: string }
+type KeyRange = { readonly prefix: Uint8Array; readonly start?: Uint8Array; readonly end?: Uint8Array }
+
+/** A key in a range. `deletedId` is set if the range's delete removes it, and is the same in every range. */
+type ScannedKey = { readonly key: string; readonly deletedId: string | undefined }
+
+export function scanRange(model: Model, found: FoundStore, range: KeyRange): ScannedKey[] {
+  const { gone } = splitRange(model, found, range)
+  return keysIn(found, range)
+    .sort()
+    .map((key) => ({ key, deletedId: gone.includes(key) ? `${found.store.number} ${key}` : undefined }))
+}
+
+/** Names the limit that a scan of these keys exceeds first. */
+export function refuseRange(
+  model: Model,
+  keys: readonly ScannedKey[],
+  maxKeys = Number.POSITIVE_INFINITY,
+): Refused | undefined {
   const { rangeKeys: limit, rangeKeyBytes } = model.limits
-  const isTooLarge = keys.length > limit || (model.version >= 8 && keys.join('').length > rangeKeyBytes)
-  return isTooLarge ? { type: 'refused', code: 'range-too-large', limit } : undefined
+  const deletedIds = new Set<string>()
+  let keyBytes = 0
+  for (const [at, { key, deletedId }] of keys.entries()) {
+    keyBytes += key.length
+    if (at >= limit || (model.version >= 8 && keyBytes > rangeKeyBytes))
+      return { type: 'refused', code: 'range-too-large', limit }
+    if (deletedId !== undefined && deletedIds.add(deletedId).size > maxKeys)
+      return { type: 'refused', code: 'range-too-large', limit: maxKeys, field: 'atomicKeys' }
+  }
+  return undefined
 }
 
 /** Returns the keys in a range, including expired keys. */
-export function keysIn(
-  { store, within }: { readonly store: ModelStore; readonly within: string },
-  {
-    prefix,
-    start,
-    end,
-  }: { readonly prefix: Uint8Array; readonly start?: Uint8Array; readonly end?: Uint8Array },
-): string[] {
+export function keysIn({ store, within }: FoundStore, { prefix, start, end }: KeyRange): string[] {
   return [...store.records.keys()].filter(
     (key) =>
       key.startsWith(within + text(prefix)) &&
@@ -74,15 +93,25 @@ export function keysIn(
   )
 }
 
-export function deleteRange(
-  model: Model,
-  found: { readonly store: ModelStore; readonly within: string },
-  range: { readonly prefix: Uint8Array },
-): number {
-  const { store } = found
-  const gone = keysIn(found, range).filter((key) => liveRecord(model, store, key) !== undefined)
-  for (const key of gone) store.records.delete(key)
-  return gone.length
+/** Splits the live keys of a range into those that its delete removes, and the locks that it spares. */
+function splitRange(model: Model, found: FoundStore, range: KeyRange) {
+  const sparesLocks = model.version >= 12 && !text(range.prefix).includes('/.lock/')
+  const { gone = [], spared = [] } = Object.groupBy(keysIn(found, range), (key) => {
+    const record = liveRecord(model, found.store, key)
+    if (record === undefined) return 'expired'
+    return sparesLocks && key.includes('/.lock/') && record.expires !== undefined ? 'spared' : 'gone'
+  })
+  return { gone, spared }
+}
+
+export function deleteRange(model: Model, found: FoundStore, range: KeyRange) {
+  const { gone, spared } = splitRange(model, found, range)
+  for (const key of gone) found.store.records.delete(key)
+  return {
+    type: 'rangeDeleted',
+    deleted: gone.length,
+    ...(spared.length > 0 && { sparedLocks: spared.length }),
+  } as const
 }
 
 export function applyOperation(
@@ -93,9 +122,7 @@ export function applyOperation(
 ): OperationResult | Refused {
   const found = findStore(model, token, operation.store)
   if (found === undefined) return { type: 'refused', code: 'no-such-store' }
-  if (operation.type === 'deletePrefix') {
-    return { type: 'rangeDeleted', deleted: deleteRange(model, found, operation) }
-  }
+  if (operation.type === 'deletePrefix') return deleteRange(model, found, operation)
   const { store, within } = found
   const { records, definition } = store
   const key = within + text(operation.key)

@@ -4,7 +4,7 @@ import type { Command, Operation, TransactionCondition } from '../../../src/stor
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { mayAccess } from './access.ts'
-import { applyOperation, enforceQuotas, keysIn, refuseRange } from './keys.ts'
+import { applyOperation, enforceQuotas, refuseRange, scanRange } from './keys.ts'
 import { leaseIn, refuseLease } from './leases.ts'
 import type { Refused } from './limits.ts'
 import {
@@ -44,11 +44,11 @@ export function transact(
   const unread = unreadRecords(model, command, token)
   const ranges = branch.map((one) => {
     const found = findStore(model, token, one.store)
-    return found !== undefined && one.type === 'deletePrefix' ? keysIn(found, one) : []
+    return found !== undefined && one.type === 'deletePrefix' ? scanRange(model, found, one) : []
   })
   for (const [index, operation] of branch.entries()) {
     const result =
-      refuseRange(model, ranges.slice(0, index + 1).flat()) ??
+      refuseRange(model, ranges.slice(0, index + 1).flat(), command.maxKeys) ??
       refuseRead(model, operation, token, unread, results) ??
       applyOperation(model, operation, token, model.revision + 1)
     if (result.type === 'refused') {

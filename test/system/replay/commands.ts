@@ -393,7 +393,12 @@ export class CommandSource {
       start && end && this.#random.happens(0.3)
         ? { prefix: bytes(''), start, end }
         : { prefix: this.#prefix() }
-    return { type: 'deleteRange', ...this.#client(), ...bounds }
+    return { type: 'deleteRange', ...this.#client(), ...bounds, ...this.#rangeLimit() }
+  }
+
+  #rangeLimit(): { readonly maxKeys?: number } {
+    const isKnown = supports(this.#target.state().commandVersion, 'guardedRangeDeletes')
+    return isKnown && this.#random.happens(0.2) ? { maxKeys: this.#random.below(4) } : {}
   }
 
   #drawList<One>(max: number, draw: () => One): One[] {
@@ -447,6 +452,7 @@ export class CommandSource {
         this.#drawList(5, operation),
         this.#drawList(3, operation),
       ),
+      ...this.#rangeLimit(),
       ...by,
     }
   }

@@ -23,7 +23,7 @@ const keyBytes = [4, 8, 16, 32]
 const valueBytes = [64, 256, 1024]
 const ms = [20, 100, 400]
 
-const limitChoices: LimitChoices<Omit<Limits, 'tokenLazySessions'>> = {
+const limitChoices: LimitChoices<Omit<Limits, 'tokenLazySessions' | 'tombstoneGaps'>> = {
   // This limit is not smaller, because a log in which every transaction is refused would test nothing.
   operations: [4, 6],
   rangeKeys: smallCounts,
@@ -98,10 +98,10 @@ const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes' | 'dige
 }
 
 export function drawLimits(random: Random): Limits {
-  // This limit follows another one, because a further draw would change the run of every recorded seed.
-  const { tokenLazySessions: _, ...independent } = formatLimits
+  // These limits follow others, because a further draw would change the run of every recorded seed.
+  const { tokenLazySessions: _, tombstoneGaps: __, ...independent } = formatLimits
   const limits = drawShrunk(independent, limitChoices, random)
-  return { ...limits, tokenLazySessions: limits.tokenSessions + 1 }
+  return { ...limits, tokenLazySessions: limits.tokenSessions + 1, tombstoneGaps: limits.tombstones - 1 }
 }
 
 /** Raises the limits that would otherwise refuse most commands of `scenarios.ts`. */

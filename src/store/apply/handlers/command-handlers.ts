@@ -49,12 +49,12 @@ import {
   updateStore,
 } from './admin.ts'
 import { decideLease } from './leases.ts'
+import { decideRangeDelete } from './range-delete.ts'
 import {
   decideCollectDroppedStore,
   decideCollectRange,
   decideExpire,
   decideKeyCommand,
-  decideRangeDelete,
 } from './record-commands.ts'
 import type { Restore } from './restore.ts'
 import { expireLogins, logIn, mintToken, revokeToken, rotateToken, updateToken } from './token-commands.ts'

@@ -1,4 +1,4 @@
-// Decides the commands on one key or one range, and the commands that remove expired, deleted or dropped
+// Decides the commands on one key, and the commands that remove expired, deleted or dropped
 // records.
 
 import assert from 'node:assert/strict'
@@ -6,7 +6,6 @@ import { visitInSteps } from '../../../runtime/yielding.ts'
 import type { CommandOf, KeyCommand } from '../../model/commands.ts'
 import { isExpired } from '../../model/expiry.ts'
 import { permits } from '../../model/grants.ts'
-import { namespaceOf } from '../../model/namespaces.ts'
 import { accessOf, definitionOf } from '../../model/operations.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import { isOpen } from '../../tables/stores.ts'
@@ -54,29 +53,6 @@ export function decideKeyCommand(command: KeyCommand, context: HandlerContext): 
       : result) as Outcome,
     revision: alwaysIncreasesRevision || 'revision' in result ? revision : undefined,
     changesPerRevision: decision.type === 'nothing' ? [] : [{ mutations }],
-  }
-}
-
-export function decideRangeDelete(
-  command: CommandOf<'deleteRange'>,
-  { state, fetchedRows, token }: HandlerContext,
-): Decision {
-  const { store: name, prefix } = command
-  if (!permits(token.principal, { store: name, access: 'read-write', within: prefix }))
-    return refused('access-denied')
-  const store = state.stores.byNamespace(namespaceOf(token.principal, name))
-  if (store === undefined) return refused('no-such-store')
-  const range = fetchedRows.ranges.get(command)
-  assert(range?.bounds !== undefined, 'The range of a command must be fetched before the command is decided')
-  if (!range.isComplete) return refused('range-too-large', { limit: state.limits.rangeKeys })
-  const revision = state.revision + 1
-  const deletedKeyCount = range.rowNames.length
-  const changesPerRevision =
-    deletedKeyCount === 0 ? [] : [{ mutations: [], ranges: [{ ...range, store, bounds: range.bounds }] }]
-  return {
-    outcome: { type: 'rangeDeleted', revision, deleted: deletedKeyCount },
-    revision,
-    changesPerRevision,
   }
 }
 

@@ -13,8 +13,9 @@ import {
   type Refusal,
   withExpiry,
 } from '../../model/operations.ts'
-import type { OperationResult } from '../../model/outcomes.ts'
+import { type OperationResult, rangeDeleted } from '../../model/outcomes.ts'
 import type { Principal } from '../../model/tokens.ts'
+import { isLockRecord, sparesLocks } from '../../rows/lock-rows.ts'
 import type { DeletedRange, Mutation } from '../changes.ts'
 import { type DecisionGenerator, type HandlerContext, refused } from '../commit.ts'
 import type { FetchedRows } from '../record-fetch.ts'
@@ -22,6 +23,7 @@ import { type LocatedKey, locateKey, type ReadContext } from '../steps.ts'
 import type { PreviousRecord } from '../stored-values.ts'
 import { decideOperation, undefinedIfExpired } from './key-checks.ts'
 import { refuseIfOverQuota } from './quotas.ts'
+import { refuseIfTooLarge } from './range-delete.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
 
@@ -43,7 +45,7 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
   const limit = state.limits.operations
   if ([conditions, then, elseBranch].some(({ length }) => length > limit))
     return refused('invalid-request', { limit })
-  const view = new TransactionView(transaction.token, context)
+  const view = new TransactionView(transaction, context)
   if (conditions.some((condition) => !fetchedRows.locationsByPart?.has(condition)))
     return refused('no-such-store')
   const succeeded = areConditionsMet(transaction, state, fetchedRows)
@@ -113,7 +115,7 @@ type PendingRecord = Omit<Mutation, 'after'> & { after: NewRecord | undefined }
 /** The state as the next operation sees it: the fetched rows with the changes of earlier operations. */
 class TransactionView {
   readonly ranges: DeletedRange[] = []
-  readonly #token: string
+  readonly #transaction: Transaction
   readonly #context: HandlerContext
   /** The changed records by row name, in the order of their first change. */
   readonly #pendingByRowName = new Map<string, PendingRecord>()
@@ -124,8 +126,8 @@ class TransactionView {
   readonly #pendingSetsAndTouches = new Set<PendingRecord>()
   #returnedBytes = 0
 
-  constructor(token: string, context: HandlerContext) {
-    this.#token = token
+  constructor(transaction: Transaction, context: HandlerContext) {
+    this.#transaction = transaction
     this.#context = context
   }
 
@@ -202,32 +204,44 @@ class TransactionView {
   *deletePrefix(
     operation: Extract<Operation, { type: 'deletePrefix' }>,
   ): Generator<void, OperationResult | Refusal> {
+    const { state, fetchedRows } = this.#context
     const prefixLocation = locateKey(
       { store: operation.store, key: operation.prefix },
-      this.#token,
-      this.#context.state,
+      this.#transaction.token,
+      state,
     )
     if (prefixLocation === undefined) return { type: 'refused', code: 'no-such-store' }
-    const range = this.#context.fetchedRows.ranges.get(operation)
+    const range = fetchedRows.ranges.get(operation)
     assert(range !== undefined, 'The range of every prefix delete must be fetched')
-    if (!range.isComplete)
-      return { type: 'refused', code: 'range-too-large', limit: this.#context.state.limits.rangeKeys }
+    const refusal = refuseIfTooLarge(range, this.#transaction, state)
+    if (refusal !== undefined) return refusal
     const { store } = prefixLocation
+    const isSparing = sparesLocks(operation, state.commandVersion)
+    // The scan could not decide about the records that it has loaded, because an earlier operation may have
+    // changed their expiry.
+    const sparedRowNames = new Set(range.sparedRowNames)
     let deletedKeyCount = range.rowNames.length
-    if (range.bounds !== undefined && deletedKeyCount > 0)
-      this.ranges.push({ ...range, store, bounds: range.bounds })
     for (const [at, location] of range.locations.entries()) {
       if (at % keysPerStep === keysPerStep - 1) yield
-      if (this.#currentRecord(location.name) === undefined) continue
-      this.#stageRecord({ ...location, store }, undefined)
-      deletedKeyCount += 1
+      const record = this.#currentRecord(location.name)
+      if (record === undefined) continue
+      if (isSparing && isLockRecord(location.name, record)) sparedRowNames.add(location.name)
+      else {
+        this.#stageRecord({ ...location, store }, undefined)
+        deletedKeyCount += 1
+      }
     }
     for (const pendingRecord of this.#pendingSetsAndTouches) {
-      if (pendingRecord.after === undefined || !pendingRecord.location.name.startsWith(prefixLocation.name))
-        continue
-      pendingRecord.after = undefined
-      deletedKeyCount += 1
+      const { location, after } = pendingRecord
+      if (after === undefined || !location.name.startsWith(prefixLocation.name)) continue
+      if (isSparing && isLockRecord(location.name, after)) sparedRowNames.add(location.name)
+      else {
+        pendingRecord.after = undefined
+        deletedKeyCount += 1
+      }
     }
-    return { type: 'rangeDeleted', deleted: deletedKeyCount }
+    if (range.bounds !== undefined && range.rowNames.length > 0)
+      this.ranges.push({ ...range, store, bounds: range.bounds, sparedRowNames: [...sparedRowNames].sort() })
+    return rangeDeleted(deletedKeyCount, sparedRowNames.size)
   }
 }

@@ -1,5 +1,5 @@
-// Hides the keys of locks from the listings and counts of a typed store, because locks may have the same
-// prefix as the store's records.
+// Tells the keys of locks from other keys, because a lock may have the same prefix as a store's records. Range
+// deletes spare them, and the listings and counts of a typed store hide them.
 
 import { countLimits, type KeyCount, type PrefixCount } from '../../protocol/levels.ts'
 import { lockKeyMarker } from '../../protocol/undo.ts'
@@ -28,6 +28,18 @@ export function isLeasedOrLock({
   readonly leased?: boolean | undefined
 }): boolean {
   return leased === true || isLockKey(key)
+}
+
+/** Whether a range delete with this prefix leaves the key, as the nodes decide it (`store/rows/lock-rows.ts`). */
+export function isSparedByRangeDelete(
+  {
+    key,
+    expires,
+    leased,
+  }: { readonly key: string; readonly expires?: unknown; readonly leased?: boolean | undefined },
+  prefix: string,
+): boolean {
+  return expires !== undefined && !leased && isLockKey(key) && !isLockKey(prefix)
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import { deleteRangeNonAtomic } from '../../../src/sdk/keys/many-keys.ts'
+import { deleteRangeNonAtomic } from '../../../src/sdk/keys/range-delete.ts'
 import type { Backend } from '../../../src/sdk/model/backend.ts'
 
 it('a non-atomic deleteRange of more than 100,000 keys is split into several smaller range deletes', async () => {
