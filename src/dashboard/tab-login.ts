@@ -16,10 +16,15 @@ export type NewSecret = {
   readonly note?: string | undefined
 }
 
+/** The secret of a login link, and the secret that this tab has made to replace it. */
+export type LoginLink = { readonly secret: string; readonly nextSecret: string }
+
 type TabLogin = {
   readonly mark: string
   /** The secret with which the tab is logged in. */
   readonly token?: string | undefined
+  /** Present until the cluster is known to have replaced the link's secret, or refuses it. */
+  readonly link?: LoginLink | undefined
   /** The secrets that the user has not marked as Done, the newest first. */
   readonly newSecrets: readonly NewSecret[]
 }

@@ -54,6 +54,7 @@ export function onTerminal(
   return {
     status: new Promise<number | null>((done) => child.once('exit', done)),
     shows: (pattern: RegExp) => eventually(() => expect(screen).toMatch(pattern), { seconds: 30 }),
+    screen: () => screen,
     type: (text: string) => child.stdin.write(text),
   }
 }

@@ -7,6 +7,7 @@ import { expect, it } from 'vitest'
 import { isReachable } from '../../../src/cli/server/ports.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { onTerminal, temporaryDirectory, trivet } from '../../support/cli-process.ts'
+import { ask } from '../../support/http-client.ts'
 import { freePorts } from '../../support/ports.ts'
 
 it("trivet dev exits with a clear error, instead of crashing, if a node's log file cannot be opened", async () => {
@@ -43,3 +44,23 @@ it('trivet dev takes typed faults behind a proxy, and leaves no paused node when
   process.kill(Number(await readFile(join(cwd, 'data/dev.pid'), 'utf8')), 'SIGKILL')
   await eventually('the node to end', async () => !(await isReachable(`http://127.0.0.1:${port}`)))
 })
+
+it("trivet dev's login link has an admin token of its own, which the next start ends", async () => {
+  const cwd = await temporaryDirectory()
+  const port = await freePorts(2)
+  const secrets: string[] = []
+  for (const expected of [[200], [401, 200]]) {
+    const dev = onTerminal(['dev', '--nodes', '1', '--http-port', `${port}`, '--p2p-port', `${port + 1}`], {
+      cwd,
+    })
+    await dev.shows(/Ctrl-C stops/)
+    expect(dev.screen()).not.toContain((await readFile(join(cwd, 'data/admin.token'), 'utf8')).trim())
+    secrets.push(/\/ui#login=(\S+)/.exec(dev.screen())?.[1] ?? '')
+    const responses = await Promise.all(
+      secrets.map((token) => ask(`http://127.0.0.1:${port}`, 'GET', '/v1/audit', { token })),
+    )
+    expect(responses.map(({ status }) => status)).toEqual(expected)
+    dev.type('\x03')
+    await dev.status
+  }
+}, 120_000)

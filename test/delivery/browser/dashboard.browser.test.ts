@@ -8,7 +8,7 @@ import { accessSteps } from './dashboard/access.ts'
 import { clusterSteps } from './dashboard/cluster.ts'
 import { historySteps } from './dashboard/history.ts'
 import { keySteps } from './dashboard/keys.ts'
-import { logoutByMessageTest, secretTests } from './dashboard/secrets.ts'
+import { loginLinkTests, logoutByMessageTest, secretTests } from './dashboard/secrets.ts'
 import {
   asked,
   complaints,
@@ -105,6 +105,7 @@ describe("the dashboard's secrets, over plain HTTP", () => {
   afterAll(stop)
 
   secretTests(secretsSetup())
+  loginLinkTests(secretsSetup())
   const blockStorage = `Object.defineProperty(window, 'localStorage', { get() { throw new DOMException('', 'SecurityError') } })`
   logoutByMessageTest(secretsSetup(blockStorage))
 })

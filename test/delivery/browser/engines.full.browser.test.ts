@@ -1,7 +1,7 @@
 // Tests the SDK and the dashboard where the engines of browsers differ. WebKitGTK stands in for Safari.
 
 import { beforeAll, describe } from 'vitest'
-import { blockedStorageTest, secretTests } from './dashboard/secrets.ts'
+import { blockedStorageTest, loginLinkTests, secretTests } from './dashboard/secrets.ts'
 import { focusTests, reloadTests, walkTests } from './engines/dashboard.ts'
 import { fileTests } from './engines/files.ts'
 import { scenarioTests, sdkTests } from './engines/sdk.ts'
@@ -29,6 +29,7 @@ describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
     ['over HTTPS', { protocol: 'https' }],
     ['under a sub-path', { subPath: '/kv' }],
   ] as const)('secrets %s', (_, proxy) => secretTests({ ...secretsSetup, proxy }))
+  describe('the link of trivet dev', () => loginLinkTests({ ...secretsSetup, proxy: {} }))
 })
 
 describe.each(['Firefox', 'Chromium'] as const)('in %s with blocked storage', (engine) => {

@@ -66,7 +66,7 @@ it('trivet dev starts three nodes, prints example commands that work, and says h
       const secret = (await readFile(token, 'utf8')).trim()
       expect(dev.output).not.toContain(secret)
 
-      expect(dev.output).toContain(`http://127.0.0.1:${base}/ui#token=$(cat ${token})`)
+      expect(dev.output).toContain(`http://127.0.0.1:${base}/ui\n`)
 
       const lines = dev.output.split('\n').filter((line) => line.trim().startsWith('curl '))
       expect(lines).toHaveLength(3)

@@ -23,7 +23,7 @@ let clients: RespClient[]
 
 beforeAll(async () => {
   const flags = ['--redis-port', `${port + 6}`]
-  await stack.use(new DevProcess({ data, http: port, p2p: port + 3, flags })).printed('/ui#token=')
+  await stack.use(new DevProcess({ data, http: port, p2p: port + 3, flags })).printed('Ctrl-C stops')
   token = (await readFile(join(data, 'admin.token'), 'utf8')).trim()
   balancer = stack.use(await startHaproxy(ports))
 })

@@ -3,8 +3,10 @@
 
 import { randomUUID } from 'node:crypto'
 import { expect, it, onTestFinished } from 'vitest'
+import { createLoginLink, revokeLoginLink } from '../../../../src/cli/dev/login-link.ts'
 import { type Client, connect } from '../../../../src/sdk/index.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
+import { ask } from '../../../support/http-client.ts'
 import { type ProxyOptions, startProxy } from './proxy.ts'
 
 export type Tab = {
@@ -200,6 +202,76 @@ export function secretTests(setup: Setup): void {
     await waitFor(tab, xpath)
     const link = await tab.evaluate(`[${elementAt(xpath)}.href, ${elementAt(xpath)}.target]`)
     expect(link).toEqual([expect.stringMatching(/^http:\/\/[^/]+\/ui#\/tokens$/), '_blank'])
+  })
+}
+
+/** Starts a proxy, and makes a login link as `trivet dev` does. */
+async function beginWithLink({ newTab, nodeUrl, adminToken, proxy: proxyOptions }: Setup) {
+  const admin = connect({ endpoints: [nodeUrl()], token: adminToken, timeout: '15s' })
+  onTestFinished(() => admin.close())
+  const proxy = await startProxy(nodeUrl(), proxyOptions)
+  const link = await createLoginLink(admin, proxy.url)
+  onTestFinished(() => revokeLoginLink(admin))
+  const isLinkValid = async (): Promise<boolean> =>
+    (await ask(nodeUrl(), 'GET', '/v1/me', { token: link.replace(/.*=/, '') })).status === 200
+  return { admin, proxy, link, isLinkValid, tab: await newTab() }
+}
+
+export function loginLinkTests(setup: Setup): void {
+  it.each(['arrives', 'is lost'])(
+    "dev's login link works once, and its login outlasts a reload, if the response %s",
+    async (response) => {
+      const { proxy, link, isLinkValid, tab } = await beginWithLink(setup)
+      if (response === 'is lost') proxy.fault = { type: 'drop-response', path: /rotate/ }
+      await tab.goto(link)
+      await shows(tab, 'Log out')
+      expect([await isLinkValid(), await tab.evaluate('location.href')]).toEqual([
+        false,
+        expect.not.stringContaining('trv_'),
+      ])
+      await tab.reload()
+      await press(tab, 'Tokens')
+      await shows(tab, 'New token')
+      await press(tab, 'Log out')
+      await showsLoginForm(tab)
+      await tab.goto(link)
+      await shows(tab, 'This link works only once')
+      expect(await tab.evaluate('JSON.stringify([localStorage, sessionStorage])')).not.toContain('trv_')
+    },
+  )
+
+  it.each(['hold-response', 'refuse'] as const)(
+    "dev's login link outlasts a reload during the fault %s",
+    async (type) => {
+      const { proxy, link, isLinkValid, tab } = await beginWithLink(setup)
+      proxy.fault = { type, path: /rotate/ }
+      await tab.goto(link)
+      if (type === 'refuse') await shows(tab, 'Reload the page to try the link again')
+      await eventually(async () => expect(await isLinkValid()).toBe(type === 'refuse'))
+      delete proxy.fault
+      await tab.reload()
+      await shows(tab, 'Log out')
+      expect(await isLinkValid()).toBe(false)
+    },
+  )
+
+  it("dev's login link joins the login of its browser when it is opened again, and the next link replaces that", async () => {
+    const { admin, proxy, link, tab } = await beginWithLink(setup)
+    await tab.goto(link)
+    await shows(tab, 'Log out')
+    const second = await setup.newTab()
+    await second.goto(link)
+    await shows(second, 'Log out')
+    const holdsLink = () => tab.evaluate<boolean>('JSON.stringify(sessionStorage).includes("nextSecret")')
+    await tab.goto(link)
+    await eventually(async () => expect(await holdsLink()).toBe(false))
+    await press(tab, 'Stores')
+    await shows(tab, 'Default TTL')
+    await revokeLoginLink(admin)
+    const nextLink = await createLoginLink(admin, proxy.url)
+    await showsLoginForm(tab)
+    await tab.goto(nextLink)
+    await shows(tab, 'Log out')
   })
 }
 
