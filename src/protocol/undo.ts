@@ -8,10 +8,13 @@ import * as Type from './json-schema.ts'
  */
 export const lockKeyMarker = '/.lock/'
 
+/** The most prefixes of one revert. */
+export const maxRevertPrefixes = 64
+
 const undoActions = ['create', 'overwrite', 'delete', 'skip'] as const
 
 /** The reasons why a revert or restore leaves a key unchanged. */
-export const skipReasons = [
+const skipReasons = [
   'changed',
   'exists',
   'expired',
@@ -23,8 +26,24 @@ export const skipReasons = [
 
 export type SkipReason = (typeof skipReasons)[number]
 
-/** The text that people see for each reason. */
-export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
+/**
+ * What the transaction of a skipped key has to do with the skip. These are not further values of `reason`,
+ * because released clients refuse a reason that they do not know.
+ */
+const ties = ['tied', 'outside', 'split'] as const
+
+/** The most exact cause of a skip, by which skipped keys are counted. */
+export type SkipCause = SkipReason | (typeof ties)[number]
+
+export const skipCauses: readonly SkipCause[] = [...skipReasons, ...ties]
+
+/** Undefined for a key that was not skipped. */
+export function skipCauseOf({ reason, tie }: Pick<KeyAction, 'reason' | 'tie'>): SkipCause | undefined {
+  return tie ?? reason
+}
+
+/** The text that people see for each cause. */
+export const skipDescriptions: Readonly<Record<SkipCause, string>> = {
   changed: 'changed meanwhile',
   exists: 'already exists',
   expired: 'it has expired',
@@ -32,7 +51,14 @@ export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
   purged: 'its earlier value was purged',
   'value-too-large': 'too large for the store',
   'quota-exceeded': "over the store's quota",
+  tied: 'written together with a key that stays',
+  outside: 'written together with a key outside this revert',
+  split: 'left out of a transaction that was reverted in steps',
 }
+
+/** The text that people see for `inSteps`. */
+export const inStepsDescription =
+  'Too many keys were written together to revert them at once. A write or an interruption between the steps can split their transactions.'
 
 /** The text that people see for `keepsEarlierChanges`. */
 export const earlierChangesDescription = "back to another token's last write, so earlier changes stay"
@@ -48,6 +74,26 @@ const KeyAction = Type.Object(
     action: Type.Enum(undoActions, { title: 'UndoAction' }),
     /** Why the key was skipped. Present only for the action `skip`. */
     reason: Type.Optional(Type.Enum(skipReasons, { title: 'SkipReason' })),
+    /**
+     * In a revert: the key is skipped only because it was written together with a key that stays (`tied`), or
+     * with a key that the revert does not cover (`outside`). `reason` is then `changed`. `split` means the
+     * opposite: the key stays for its own `reason`, but the keys that were written with it go back in steps.
+     */
+    tie: Type.Optional(
+      Type.Enum(ties, {
+        title: 'Tie',
+        description:
+          'Skipped because it was written together with a key that stays (tied) or that the revert does not cover (outside). With split, the keys written with it were reverted nevertheless',
+      }),
+    ),
+    /** The key that holds this key back. Absent if it is in another store, or the token may not read it. */
+    tiedTo: optionalString(
+      'The key that holds this key back, unless it is in another store or outside the grants',
+    ),
+    /** In a revert: more keys are tied to this key than one transaction can write. */
+    inSteps: Type.Optional(
+      Type.Boolean({ description: 'More keys are tied to this key than one transaction can write' }),
+    ),
     /** In a revert: the token that changed the key last, if known. */
     by: optionalString('The token that changed the key last'),
     /**

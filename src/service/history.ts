@@ -10,6 +10,8 @@ import {
   type ChangesQuery,
   historyPageBytes,
   type KeyOwner,
+  type RevisionKeysPage,
+  type RevisionKeysQuery,
 } from '../store/model/history.ts'
 import { selfStoreName } from '../store/model/namespaces.ts'
 import type { HistoryQuery, HistoryResults } from '../store/model/reads.ts'
@@ -56,6 +58,17 @@ export class History extends ServicePart {
 
   changedKeys(permit: Permit, query: ChangedKeysQuery, options: PageOptions = {}): Promise<ChangedKeysPage> {
     return this.#readPage(permit, { ...query, type: 'changedKeys', store: permit.namespace }, options)
+  }
+
+  /**
+   * Lists the keys that some revisions have changed. It checks no grant, so the caller must not show the client
+   * a key that the token may not read.
+   */
+  revisionKeys(permit: Permit, query: RevisionKeysQuery): Promise<RevisionKeysPage> {
+    return this.node.state.readHistory(
+      { ...query, type: 'revisionKeys', store: permit.namespace },
+      { signal: permit.signal },
+    )
   }
 
   /**
@@ -115,9 +128,11 @@ export class History extends ServicePart {
     { reservation, costOf = jsonCost }: PageOptions,
   ): Promise<HistoryResults[Query['type']]> {
     const { key, prefix, values, limit } = query
-    const keysAndPrefixes = [key, prefix].filter((bytes) => bytes !== undefined)
+    const listedKeys = ('keys' in query && query.keys) || []
+    const keysAndPrefixes = [key, prefix, ...listedKeys].filter((bytes) => bytes !== undefined)
     requireReadAccessToRanges(permit, keysAndPrefixes)
-    if (keysAndPrefixes.length > 1) throw invalid('key', 'key and prefix must not be given together')
+    if (key !== undefined && prefix !== undefined)
+      throw invalid('key', 'key and prefix must not be given together')
     if (key !== undefined) checkKey(key, this.limits)
     checkBounds({ prefix }, this.limits)
     const subjectToken = query.by && (await this.#tokenNameOf(query.by))

@@ -26,8 +26,10 @@ import { Scripts } from './scripts/scripts.ts'
 import type { Interpreter } from './scripts/types.ts'
 import { Status } from './status.ts'
 import { Transactions } from './transactions.ts'
+import { VerdictCache } from './undo/group-verdicts.ts'
 import { type RestoreRequest, restoreKeys } from './undo/partial-restore.ts'
-import { type RevertRequest, revertPage } from './undo/revert.ts'
+import { revertPage } from './undo/revert.ts'
+import type { RevertRequest } from './undo/revert-cursor.ts'
 import { Writes } from './writes.ts'
 
 export type ServiceOptions = {
@@ -96,9 +98,10 @@ export function createService(options: ServiceOptions): Service {
   const keyServices = {
     reads: new Reads(context),
     writes: new Writes(context, rangeLimit),
+    transactions: new Transactions(context, rangeLimit),
     history: new History(context, tokenNameOf),
   }
-  const undoContext = { ...context, ...keyServices, audit }
+  const undoContext = { ...context, ...keyServices, audit, verdictCache: new VerdictCache() }
   return {
     clock,
     ...keyServices,
@@ -106,7 +109,6 @@ export function createService(options: ServiceOptions): Service {
     budget,
     auth,
     logins: jwtLogins,
-    transactions: new Transactions(context, rangeLimit),
     leases: new Leases(context),
     admin,
     audit,

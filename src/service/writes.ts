@@ -2,8 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import type { NodeApi, WaitOptions } from '../node/node-api.ts'
-import { TrivetError } from '../protocol/errors.ts'
+import type { NodeApi } from '../node/node-api.ts'
 import type { RangeDeleteGuards } from '../protocol/keys.ts'
 import type { Condition, KeyCommand } from '../store/model/commands.ts'
 import { supports } from '../store/model/features.ts'
@@ -15,7 +14,7 @@ import { checkBounds, checkKey, checkValueSize, type KeyRangeBounds } from './li
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
 import type { RangeDeleteLimit } from './range-limit.ts'
-import { type CommandSender, invalid, requireTrivetError } from './refusals.ts'
+import { type CommandSender, invalid } from './refusals.ts'
 import { Reply } from './reply.ts'
 
 export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
@@ -29,9 +28,6 @@ export type WriteReply<Type extends KeyWrite['type'] = KeyWrite['type']> = Reply
 >
 
 export type RangeToDelete = KeyRangeBounds & RangeDeleteGuards
-
-/** A write with the permit for its store. */
-export type PermittedWrite = Write & { readonly permit: Permit }
 
 /**
  * An id from a state that is older than a session's lifetime may count as expired (`tables/sessions.ts`). So a node
@@ -64,38 +60,6 @@ export class Writes extends ServicePart {
     const result = await this.node.execute(this.commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].resultType, senderOf(permit, write))
-  }
-
-  /**
-   * Proposes independent writes together. Returns a reply or an error for each write, in order. An item of
-   * `writes` that is already an error is passed through to the same position of the result.
-   */
-  async writeEach(
-    writes: readonly (PermittedWrite | TrivetError)[],
-    wait: WaitOptions,
-  ): Promise<(WriteReply | TrivetError)[]> {
-    const commands: KeyCommand[] = []
-    const writesOrErrors = writes.map((write) => {
-      try {
-        if (!(write instanceof TrivetError)) commands.push(this.commandOf(write.permit, write))
-        return write
-      } catch (error) {
-        return requireTrivetError(error)
-      }
-    })
-    const results = commands.length === 0 ? [] : await this.node.executeMany(commands, wait)
-    let nextResultIndex = 0
-    return writesOrErrors.map((write) => {
-      if (write instanceof TrivetError) return write
-      const result = results[nextResultIndex++]
-      assert(result !== undefined, 'every command has a result')
-      if ('error' in result) return requireTrivetError(result.error)
-      return new Reply(
-        result.value,
-        operations[write.operation.type].resultType,
-        senderOf(write.permit, write),
-      )
-    })
   }
 
   /** See `NodeApi.waitForBulkRoom`. */

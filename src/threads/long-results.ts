@@ -60,8 +60,9 @@ export function historyBytesIn(result: HistoryResults[HistoryQuery['type']]): nu
   if ('items' in result) return valueBytesIn(result.items)
   let totalBytes = 0
   for (const row of 'keys' in result ? result.keys : result.changes) {
+    const versionBefore = 'before' in row ? row.before : undefined
     const versionAfter = 'after' in row ? row.after : undefined
-    totalBytes += row.key.length + (row.before?.value?.length ?? 0) + (versionAfter?.value?.length ?? 0)
+    totalBytes += row.key.length + (versionBefore?.value?.length ?? 0) + (versionAfter?.value?.length ?? 0)
   }
   return totalBytes
 }

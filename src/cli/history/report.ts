@@ -7,8 +7,10 @@ import { TrivetError } from '../../protocol/errors.ts'
 import {
   earlierChangesDescription,
   type KeyAction,
+  type SkipCause,
+  skipCauseOf,
+  skipCauses,
   skipDescriptions,
-  skipReasons,
 } from '../../protocol/undo.ts'
 import type { UndoCounts } from '../../sdk/model/undo-types.ts'
 import { keysText } from '../progress-bar.ts'
@@ -21,9 +23,12 @@ export async function writeLines(lines: readonly string[]): Promise<void> {
   if (lines.length > 0 && !process.stdout.write(`${lines.join('\n')}\n`)) await once(process.stdout, 'drain')
 }
 
-export function actionLine({ key, action, reason, by, keepsEarlierChanges }: KeyAction): string {
+export function actionLine(keyAction: KeyAction): string {
+  const { key, action, reason, tie, tiedTo, by, keepsEarlierChanges } = keyAction
+  const cause = skipCauseOf(keyAction)
   const notes = [
-    reason && skipDescriptions[reason],
+    tie === 'split' && reason && skipDescriptions[reason],
+    cause && `${skipDescriptions[cause]}${tiedTo === undefined ? '' : `: ${printable(tiedTo)}`}`,
     by && `last changed by ${printable(by)}`,
     keepsEarlierChanges && earlierChangesDescription,
   ].filter(Boolean)
@@ -32,7 +37,7 @@ export function actionLine({ key, action, reason, by, keepsEarlierChanges }: Key
 
 export function addCounts(one: UndoCounts, other: UndoCounts): UndoCounts {
   const skipped = { ...one.skipped }
-  for (const reason of skipReasons) {
+  for (const reason of skipCauses) {
     const count = other.skipped[reason]
     if (count !== undefined) skipped[reason] = (skipped[reason] ?? 0) + count
   }
@@ -57,7 +62,7 @@ export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boo
   return [
     countTexts.join(', ') || 'nothing to change',
     ...(unchanged === 0 ? [] : [`${keysText(unchanged)} already the same`]),
-    ...skipReasons.flatMap((reason) => {
+    ...skipCauses.flatMap((reason) => {
       const count = skipped[reason]
       return count === undefined
         ? []
@@ -70,7 +75,7 @@ export function summaryOf(counts: UndoCounts, { dryRun }: { readonly dryRun: boo
  * Whether a skipped key needs the user's attention. A key does not need attention if it was skipped as
  * expected: because it already exists, has expired, or belongs to a lease.
  */
-export function needsAttention({ reason }: Pick<KeyAction, 'reason'>): boolean {
+export function needsAttention({ reason }: { readonly reason?: SkipCause | undefined }): boolean {
   return reason !== undefined && !['exists', 'expired', 'leased'].includes(reason)
 }
 
@@ -79,7 +84,7 @@ export function needsAttention({ reason }: Pick<KeyAction, 'reason'>): boolean {
  * that the result is incomplete.
  */
 export function failIfSkipsNeedAttention({ skipped }: UndoCounts): void {
-  const unexpectedSkipCount = skipReasons.reduce(
+  const unexpectedSkipCount = skipCauses.reduce(
     (sum, reason) => sum + (needsAttention({ reason }) ? (skipped[reason] ?? 0) : 0),
     0,
   )

@@ -2,20 +2,19 @@
 // the history.
 
 import { type Command, Option } from 'commander'
-import type { KeyAction } from '../../protocol/undo.ts'
+import { inStepsDescription, type KeyAction, skipCauseOf } from '../../protocol/undo.ts'
 import type { RevertOptions, RevertResult } from '../../sdk/model/undo-types.ts'
 import type { Store } from '../../sdk/store.ts'
-import { writtenKeyCountOf, zeroUndoCounts } from '../../sdk/undo/counts.ts'
+import { writtenKeyCountOf } from '../../sdk/undo/counts.ts'
 import { print, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { failOnClosedPipe, helpExample, wholeNumberParser } from '../flags.ts'
-import { disjointPrefixes, prefixOption } from '../prefixes.ts'
+import { prefixOption } from '../prefixes.ts'
 import { createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../terminal-text.ts'
 import { historyPointHelp, parseHistoryPoint } from './point.ts'
 import {
   actionLine,
-  addCounts,
   confirm,
   failIfSkipsNeedAttention,
   needsAttention,
@@ -53,12 +52,13 @@ export function addRevertCommand(program: Command): void {
       wholeNumberParser(0, Number.MAX_SAFE_INTEGER),
     )
     .option('--include-expired', "also bring back expired values, with the store's default TTL")
+    .option('--independent-keys', 'revert each key by itself, even if that undoes half a transaction')
     .option('--dry-run', 'list every key that would change, but write nothing')
     .option('--yes', 'do not ask')
     .summary('return keys to an earlier revision or time')
     .description(
       'Shows what will change, asks, and then makes conditional writes. Keys that changed meanwhile are listed and not overwritten; ' +
-        'the exit status is then 4. A revert can be repeated, and reverted.',
+        'the exit status is then 4. Keys that were written together go back together, or are all skipped. A revert can be repeated, and reverted.',
     )
     .addHelpText('after', helpExample('revert --store carts --prefix eu/ --to 30m --by deploy-bot'))
     .action((flags: Flags, command: Command) => {
@@ -74,31 +74,16 @@ export function addRevertCommand(program: Command): void {
     })
 }
 
-/**
- * Reverts the prefixes one after another. The first revert resolves `to` and `asOf` to revisions, and the
- * others reuse them, so that all prefixes return to the same point.
- */
-async function revertAllPrefixes(
+function revert(
   store: Store,
   flags: Flags,
   onProgress: NonNullable<RevertOptions['onProgress']>,
 ): Promise<RevertResult> {
-  const { key, all, by, includeMinted, includeExpired, dryRun } = flags
-  const [firstPrefix, ...otherPrefixes] = flags.prefix === undefined ? [] : disjointPrefixes(flags.prefix)
-  const revertPrefix = (
-    prefix: string | undefined,
-    { to, asOf }: Pick<Flags, 'to' | 'asOf'>,
-    earlierCounts = zeroUndoCounts,
-  ) =>
-    store.revert({
-      ...{ key, prefix, all, to, includeMinted, asOf, includeExpired, dryRun },
-      ...(by !== undefined && { by }),
-      onProgress: (keys, counts) => onProgress(keys, addCounts(earlierCounts, counts)),
-    })
-  let result = await revertPrefix(firstPrefix, flags)
-  for (const prefix of otherPrefixes)
-    result = { ...result, ...addCounts(result, await revertPrefix(prefix, result, result)) }
-  return result
+  const { key, prefix, all, to, by, includeMinted, asOf, includeExpired, independentKeys, dryRun } = flags
+  return store.revert({
+    ...{ key, prefix, all, to, includeMinted, asOf, includeExpired, independentKeys, dryRun, onProgress },
+    ...(by !== undefined && { by }),
+  })
 }
 
 async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar): Promise<void> {
@@ -107,7 +92,8 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
     return writeLines(keys.map((keyAction) => (flags.json ? jsonLine(keyAction) : actionLine(keyAction))))
   }
   if (flags.dryRun) {
-    const plan = await revertAllPrefixes(store, flags, printActions)
+    const { plan, advice } = await makePlan(store, flags, printActions)
+    for (const line of advice) progress.note(line)
     return print(flags, { ...plan, dryRun: true }, describePlan(plan, flags))
   }
   const plan = await showPlan(store, flags, progress)
@@ -124,7 +110,7 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
   // If the plan has no writes, the user was not asked to confirm, so nothing may be written now either. The
   // revert then runs as a dry run, only to list the skipped keys.
   const dryRun = plannedWriteCount === 0
-  const result = await revertAllPrefixes(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
+  const result = await revert(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
     await printActions(keys.filter((keyAction) => needsAttention(keyAction) || keyAction.keepsEarlierChanges))
     if (plannedWriteCount > 1000)
       progress.show(
@@ -144,9 +130,9 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
 async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Promise<RevertResult> {
   const countByReasonOrAction = new Map<string, number>()
   let unlistedKeyCount = 0
-  const plan = await revertAllPrefixes(store, { ...flags, dryRun: true }, (keys, counts) => {
+  const { plan, advice } = await makePlan(store, flags, (keys, counts) => {
     for (const keyAction of keys) {
-      const reasonOrAction = keyAction.reason ?? keyAction.action
+      const reasonOrAction = skipCauseOf(keyAction) ?? keyAction.action
       const earlierCount = countByReasonOrAction.get(reasonOrAction) ?? 0
       countByReasonOrAction.set(reasonOrAction, earlierCount + 1)
       if (earlierCount < maxExamples) progress.note(actionLine(keyAction))
@@ -155,8 +141,29 @@ async function showPlan(store: Store, flags: Flags, progress: ProgressBar): Prom
     if (unlistedKeyCount > 1000) progress.show(`planned ${keysText(writtenKeyCountOf(counts))}`, undefined)
   })
   if (unlistedKeyCount > 0) progress.note(`... and ${unlistedKeyCount} more; --dry-run lists all`)
-  progress.note(describePlan(plan, flags))
+  for (const line of [...advice, describePlan(plan, flags)]) progress.note(line)
   return plan
+}
+
+/** Makes a dry run. `advice` has what the user should know about the transactions in the plan. */
+async function makePlan(
+  store: Store,
+  flags: Flags,
+  onProgress: NonNullable<RevertOptions['onProgress']>,
+): Promise<{ readonly plan: RevertResult; readonly advice: readonly string[] }> {
+  let hasSteps = false
+  const plan = await revert(store, { ...flags, dryRun: true }, (keys, counts) => {
+    hasSteps ||= keys.some(({ inSteps }) => inSteps)
+    return onProgress(keys, counts)
+  })
+  const { tied, outside } = plan.skipped
+  const advice = [
+    hasSteps && inStepsDescription,
+    outside && 'To undo a transaction, the revert must cover all its keys: add a --prefix, or use --all.',
+    (tied ?? outside) &&
+      'If keys that were written together do not depend on each other, add --independent-keys.',
+  ]
+  return { plan, advice: advice.filter((line) => typeof line === 'string') }
 }
 
 function describePlan(plan: RevertResult, { by }: Flags): string {

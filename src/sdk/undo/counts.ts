@@ -1,6 +1,6 @@
 // Adds up the pages of a revert or a partial restore, and tells whether a failed one is half done.
 
-import type { UndoPage } from '../../protocol/undo.ts'
+import { skipCauseOf, type UndoPage } from '../../protocol/undo.ts'
 import type { RestoreOptions, UndoCounts } from '../model/undo-types.ts'
 import { halfDoneError } from '../support/failures.ts'
 
@@ -16,8 +16,10 @@ const countFieldByAction = { create: 'created', overwrite: 'overwritten', delete
 
 export function addPageToCounts(counts: UndoCounts, { keys, unchanged }: UndoPage): UndoCounts {
   const totalCounts = { ...counts, unchanged: counts.unchanged + unchanged, skipped: { ...counts.skipped } }
-  for (const { action, reason = 'changed' } of keys) {
-    if (action === 'skip') totalCounts.skipped[reason] = (totalCounts.skipped[reason] ?? 0) + 1
+  for (const keyAction of keys) {
+    const { action } = keyAction
+    const cause = skipCauseOf(keyAction) ?? 'changed'
+    if (action === 'skip') totalCounts.skipped[cause] = (totalCounts.skipped[cause] ?? 0) + 1
     else totalCounts[countFieldByAction[action]] += 1
   }
   return totalCounts

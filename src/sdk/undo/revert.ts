@@ -13,7 +13,8 @@ export async function revert(
   options: RevertOptions,
 ): Promise<RevertResult> {
   const { key, prefix, all, by, includeMinted, asOf, includeExpired, signal, onProgress } = options
-  for (const field of ['key', 'prefix'] as const) checkUnicode(options[field] ?? '', field)
+  checkUnicode(key ?? '', 'key')
+  for (const text of [prefix ?? []].flat()) checkUnicode(text, 'prefix')
   const to = formatPoint(await resolvePoint(backend, store, options.to, options), 'to')
   if (to === undefined)
     throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
@@ -26,6 +27,8 @@ export async function revert(
     includeMinted,
     asOf,
     includeExpired,
+    // Always sent, so that a node which would split transactions refuses the request.
+    independentKeys: Boolean(options.independentKeys),
     dryRun: Boolean(options.dryRun),
   }
   let counts = zeroUndoCounts

@@ -2,6 +2,7 @@
 // it.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { isExpired } from '../model/expiry.ts'
 import {
   type ChangedKeyRow,
@@ -12,6 +13,7 @@ import {
 import { isAuthor, nameOfAuthor } from '../model/identity.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import { successorOf } from '../rows/history-keys.ts'
+import { rowName } from '../rows/record.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/row-keys.ts'
 import { overlappingTombstones } from '../rows/tombstone.ts'
@@ -23,6 +25,7 @@ import {
 } from './history-view.ts'
 import {
   awaitAllReads,
+  chainEndsAfter,
   changesAfter,
   firstChangeAfter,
   type HistoryKey,
@@ -40,12 +43,13 @@ type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly la
  * Records who changed one key, for a query that filters by a token. `firstMatchingChange` is that token's
  * first change, and `changedByOthers` tells whether another token changed the key afterwards. The changes up
  * to `throughRevision` have been examined. With `latestStreak`, the record begins anew whenever the token
- * changes the key after another token.
+ * changes the key after another token. A query for `sharedRevisions` needs this record even without a token.
  */
 type KeyAuthorship = {
   firstMatchingChange: FoundChange | undefined
   changedByOthers: boolean
   hasEarlierStreak: boolean
+  sharedRevisions: number[]
   throughRevision: number
 }
 
@@ -157,7 +161,9 @@ class ChangedKeysReader {
       maxIndexRows: this.#indexRowsPerRead,
       maxRecords: this.#recordsPerRead,
     }
-    const range = this.#remainingRange()
+    const listedKeys = this.#remainingListedKeys()
+    if (listedKeys?.length === 0) return { keys: [], lastCoveredKey: undefined }
+    const range = this.#remainingRange(listedKeys)
     const canUseIndexAlone =
       this.#query.deleted === true && overlappingTombstones(view.tombstones, range).length === 0
     const page = await (canUseIndexAlone ? readKeysWithIndexedChanges : readExistingOrChangedKeys)(
@@ -165,9 +171,21 @@ class ChangedKeysReader {
       range,
       options,
     )
-    this.#indexRowsPerRead = nextIndexReadSize(page.indexedKeyCount)
-    this.#recordsPerRead = Math.min(1000, 2 * Math.max(4, page.keys.length))
-    return page
+    // Each read begins at the next listed key. The reads shrink if they find few listed keys, so scattered
+    // keys cost one seek each, and neighbours share a scan.
+    const listedNames = listedKeys && new Set(listedKeys.map((key) => rowName(asBuffer(key))))
+    const keys = page.keys.filter(
+      ({ rowKey }) => listedNames?.has(rowName(asBuffer(this.#clientKeyOf(rowKey)))) ?? true,
+    )
+    this.#indexRowsPerRead = nextIndexReadSize(Math.min(page.indexedKeyCount, keys.length))
+    this.#recordsPerRead = Math.min(1000, 2 * Math.max(4, keys.length))
+    return { keys, lastCoveredKey: page.lastCoveredKey }
+  }
+
+  #remainingListedKeys(): readonly Uint8Array[] | undefined {
+    const { keys } = this.#query
+    const after = this.lastExaminedKey
+    return after === undefined ? keys : keys?.filter((key) => Buffer.compare(key, after) > 0)
   }
 
   /** Finds the first and the last change of a key, as far as the query needs them. */
@@ -196,13 +214,14 @@ class ChangedKeysReader {
     { first, last }: FirstAndLastChange,
     earlierAuthorship: KeyAuthorship | undefined,
   ): Promise<Partial<KeyAuthorship>> {
-    const { by, deleted, latestStreak = false } = this.#query
-    if (by === undefined) return { firstMatchingChange: first }
+    const { by, deleted, latestStreak = false, maxSharedRevisions } = this.#query
+    if (by === undefined && maxSharedRevisions === undefined) return { firstMatchingChange: first }
     if (deleted === true) return isAuthor(last?.by, this.#query) ? { firstMatchingChange: first } : {}
     const authorship = earlierAuthorship ?? {
       firstMatchingChange: undefined,
       changedByOthers: false,
       hasEarlierStreak: false,
+      sharedRevisions: [],
       throughRevision: this.#afterRevision,
     }
     const previouslyFoundChange = earlierAuthorship?.firstMatchingChange
@@ -211,16 +230,17 @@ class ChangedKeysReader {
     authorship.throughRevision = Math.max(authorship.throughRevision, this.#afterRevision)
     let isDone: boolean
     do {
-      const { changes, isEnd } = await changesAfter(
+      const { changes, isEnd } = await (by === undefined ? chainEndsAfter : changesAfter)(
         view,
         key,
         authorship.throughRevision,
         maxConcurrentKeyLookups,
       )
-      updateAuthorship(authorship, changes, this.#query)
+      updateAuthorship(view, authorship, changes, this.#query)
       isDone = isEnd || (authorship.changedByOthers && !latestStreak)
     } while (!isDone && !view.isOverBudget)
     this.#partlyExaminedKey = isDone ? undefined : { rowKey: key.rowKey, authorship }
+    if (by === undefined) return { firstMatchingChange: first, sharedRevisions: authorship.sharedRevisions }
     if (
       previouslyFoundChange === undefined ||
       previouslyFoundChange !== authorship.firstMatchingChange ||
@@ -244,6 +264,7 @@ class ChangedKeysReader {
       last,
       changedByOthers = false,
       hasEarlierStreak = false,
+      sharedRevisions = [],
     }: Partial<KeyAuthorship> & { readonly last: FoundChange },
   ): Promise<void> {
     if (firstMatchingChange === undefined) return
@@ -260,8 +281,9 @@ class ChangedKeysReader {
       last: { type, revision, time, by: nameOfAuthor(by) },
       changedByOthers,
       hasEarlierStreak,
+      ...(this.#query.maxSharedRevisions !== undefined && { sharedRevisions }),
     })
-    this.#resultBytes += rowKey.length + (versionBefore?.value?.length ?? 0)
+    this.#resultBytes += rowKey.length + (versionBefore?.value?.length ?? 0) + 8 * sharedRevisions.length
   }
 
   /** Returns the key as the client sees it, without the prefix of an app's user. */
@@ -269,32 +291,40 @@ class ChangedKeysReader {
     return keyOfRecord(rowKey).subarray(this.#keyPrefix.prefix.length)
   }
 
-  #remainingRange(): RecordRange {
+  #remainingRange(listedKeys: readonly Uint8Array[] | undefined): RecordRange {
     const { store, prefix: namespace } = this.#keyPrefix
     const { key, prefix = new Uint8Array() } = this.#query
-    const rowKeyAfter = (key: Uint8Array | undefined) =>
-      key && successorOf(recordKey(store, Buffer.concat([namespace, key])))
+    const rowKeyOf = (key: Uint8Array) => recordKey(store, Buffer.concat([namespace, key]))
+    const rowKeyAfter = (key: Uint8Array | undefined) => key && successorOf(rowKeyOf(key))
+    const firstListedKey = listedKeys?.[0]
     return narrowRange(
       recordRangeWithPrefix(store, Buffer.concat([namespace, key ?? prefix])),
-      rowKeyAfter(this.lastExaminedKey),
-      rowKeyAfter(key),
+      firstListedKey ? rowKeyOf(firstListedKey) : rowKeyAfter(this.lastExaminedKey),
+      rowKeyAfter(listedKeys?.at(-1) ?? key),
     )
   }
 }
 
 function updateAuthorship(
+  view: HistoryView,
   authorship: KeyAuthorship,
   changes: readonly FoundChange[],
   query: ChangedKeysQuery,
 ): void {
   for (const change of changes) {
-    if (isAuthor(change.by, query)) {
+    if (query.by === undefined ? change.by !== undefined : isAuthor(change.by, query)) {
       if (query.latestStreak === true && authorship.changedByOthers) {
         authorship.firstMatchingChange = change
         authorship.changedByOthers = false
         authorship.hasEarlierStreak = true
+        authorship.sharedRevisions = []
       }
       authorship.firstMatchingChange ??= change
+      if (
+        authorship.sharedRevisions.length < (query.maxSharedRevisions ?? 0) &&
+        view.mayShareRevision(change)
+      )
+        authorship.sharedRevisions.push(change.revision)
     } else if (authorship.firstMatchingChange !== undefined && change.by !== undefined)
       authorship.changedByOthers = true
     authorship.throughRevision = change.revision

@@ -16,6 +16,8 @@ import type { CurrentKeyState, FoundChange, FoundRecord, HistoryView } from './h
  */
 export type HistoryKey = CurrentKeyState & { readonly indexRows?: readonly KeyValuePair[] | undefined }
 
+type NextChanges = { readonly changes: readonly FoundChange[]; readonly isEnd: boolean }
+
 /**
  * The histories of this many keys are searched concurrently. That is faster than one after the other, because
  * each search waits for many small reads in the thread pool.
@@ -58,7 +60,27 @@ export async function changesAfter(
   key: HistoryKey,
   afterRevision: number,
   maxChains: number,
-): Promise<{ readonly changes: readonly FoundChange[]; readonly isEnd: boolean }> {
+): Promise<NextChanges> {
+  const { changes: lastChangeOfEachChain, isEnd } = await chainEndsAfter(view, key, afterRevision, maxChains)
+  const pendingChains = lastChangeOfEachChain.map((last, at) => {
+    const lowestRevision = lastChangeOfEachChain[at - 1]?.revision ?? afterRevision
+    return followChangeChain(last, lowestRevision, (revision) =>
+      view.readUnindexedChange(key.rowKey, revision, lowestRevision),
+    )
+  })
+  return { changes: (await awaitAllReads(pendingChains)).flat(), isEnd }
+}
+
+/**
+ * Like `changesAfter`, but returns only the last change of each chain. These include every change that shares
+ * its revision with another change.
+ */
+export async function chainEndsAfter(
+  view: HistoryView,
+  key: HistoryKey,
+  afterRevision: number,
+  maxChains: number,
+): Promise<NextChanges> {
   const { rowKey, record, deletion } = key
   // Check first that the history still reaches back this far. Each change refers to the key's previous
   // change, and a reference to a trimmed change would be mistaken for corruption.
@@ -77,13 +99,7 @@ export async function changesAfter(
     record.metadata.revision > (lastChangeOfEachChain.at(-1)?.revision ?? afterRevision)
   )
     lastChangeOfEachChain.push(await view.readUnindexedChange(rowKey, record.metadata.revision))
-  const pendingChains = lastChangeOfEachChain.map((last, at) => {
-    const lowestRevision = lastChangeOfEachChain[at - 1]?.revision ?? afterRevision
-    return followChangeChain(last, lowestRevision, (revision) =>
-      view.readUnindexedChange(rowKey, revision, lowestRevision),
-    )
-  })
-  return { changes: (await awaitAllReads(pendingChains)).flat(), isEnd }
+  return { changes: lastChangeOfEachChain, isEnd }
 }
 
 export async function firstChangeAfter(

@@ -249,6 +249,12 @@ export function eraseChange(chunk: Buffer, offset: number): void {
   chunk.fill(0, changeStart(chunk, offset), eventEnd(chunk, offset))
 }
 
+/** Whether the change at an offset in a verified chunk is the only change of its revision, in any store. */
+export function isAloneInRevision(chunk: Buffer, offset: number): boolean {
+  const { n, last } = eventAt(chunk, offset)
+  return n === 1 && last
+}
+
 function containsChangeDetails(chunk: Buffer, offset: number): boolean {
   return ((chunk[offset] ?? 0) & containsChangeBit) !== 0
 }

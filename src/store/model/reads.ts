@@ -1,6 +1,14 @@
 // The interface for reading the replicated state: its queries, their results, and the readers.
 
-import type { ChangedKeysPage, ChangedKeysQuery, ChangesPage, ChangesQuery, HistoryPoint } from './history.ts'
+import type {
+  ChangedKeysPage,
+  ChangedKeysQuery,
+  ChangesPage,
+  ChangesQuery,
+  HistoryPoint,
+  RevisionKeysPage,
+  RevisionKeysQuery,
+} from './history.ts'
 import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from './items.ts'
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import type { Namespace } from './namespaces.ts'
@@ -48,6 +56,7 @@ export type HistoryQuery = { readonly store: Namespace } & (
   | ({ readonly type: 'list'; readonly at: HistoryPoint } & ListQuery)
   | ({ readonly type: 'changes' } & ChangesQuery)
   | ({ readonly type: 'changedKeys' } & ChangedKeysQuery)
+  | ({ readonly type: 'revisionKeys' } & RevisionKeysQuery)
 )
 
 export type HistoryResults = {
@@ -55,6 +64,7 @@ export type HistoryResults = {
   readonly list: ListPage<ItemOrMetadata>
   readonly changes: ChangesPage
   readonly changedKeys: ChangedKeysPage
+  readonly revisionKeys: RevisionKeysPage
 }
 
 /** Keys of one store: all of them, or those within bounds, as in `ListQuery`. */

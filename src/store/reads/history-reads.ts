@@ -10,6 +10,7 @@ import { readChangedKeys } from '../history/changed-keys.ts'
 import { HistoryIterator } from '../history/history-iterator.ts'
 import { HistoryView, type HistoryViewRunner, missingRowError, purgedError } from '../history/history-view.ts'
 import { historyKeyOf, recordAt } from '../history/key-changes.ts'
+import { readRevisionKeys } from '../history/revision-keys.ts'
 import { readWrittenValues } from '../history/written-values.ts'
 import { isExpired } from '../model/expiry.ts'
 import { type HistoryPosition, historyPageBytes } from '../model/history.ts'
@@ -73,6 +74,8 @@ export class HistoryReads {
         return readChanges(runInView, keyPrefix.prefix, query)
       case 'changedKeys':
         return readChangedKeys(runInView, keyPrefix, query)
+      case 'revisionKeys':
+        return runInView((view) => readRevisionKeys(view, keyPrefix.prefix, query))
       default:
         return query satisfies never
     }

@@ -107,8 +107,8 @@ describe('a revert', () => {
       ['p/same', '1'],
       ['p/expiry', '1'],
       ['p/type', Buffer.from('1')],
-      ['q', '1'],
     ])
+    await bot.set('q', '1')
     await admin.updateStore(store.name, { ttl: '1d' })
     const bad = await contents()
     const counts = { ...noChanges, created: 3, overwritten: 2, deleted: 1, unchanged: 1 }
@@ -132,7 +132,7 @@ describe('a revert', () => {
     await setAll('abce', 'later', bot)
     await bot.delete('b')
     const seen: KeyAction[] = []
-    const result = await store.revert({ all: true, to, asOf, onProgress: (keys) => seen.push(...keys) })
+    const result = await store.revert({ all: true, to, asOf, independentKeys: true, onProgress: (keys) => seen.push(...keys) })
     expect(result).toMatchObject({ overwritten: 1, skipped: { changed: 4 } })
     expect(seen[0]).toEqual({ key: 'a', action: 'skip', reason: 'changed', by: 'bot' })
     expect(await texts()).toEqual({ a: 'later', c: 'later', d: 'good', e: 'later' })
@@ -141,7 +141,7 @@ describe('a revert', () => {
   it('a revert does not overwrite a write that arrives while the revert is running (rule 38)', async () => {
     await setAll('ab', 'bad')
     const node = nodes.cluster.node('n1')
-    const { auth, reads, writes, history, audit, budget } = createService({ node, limits })
+    const { auth, reads, writes, transactions, history, audit, budget } = createService({ node, limits })
     const target = { store: store.name, access: 'read-write' } as const
     const permit = await auth.authorize({
       tokenHash: hashOf(token),
@@ -154,7 +154,7 @@ describe('a revert', () => {
       key: Buffer.from(key),
       content: key === 'a' ? undefined : content,
     }))
-    const context = { node, auth, limits, clock: realClock, reads, writes, history, audit }
+    const context = { node, auth, limits, clock: realClock, reads, writes, transactions, history, audit }
     const reservation = budget.answers.reservation(permit.tokenHash)
     const compared = await compareKeys(context, permit, wanted, { includeExpired: false, reservation })
     await setAll('abc', 'later', bot)
@@ -182,7 +182,7 @@ describe('a revert', () => {
     await bot.deleteRange({ prefix: 'g' })
     await setAll('h', 'last')
     const seen: KeyAction[] = []
-    const options = { all: true, to, by: 'bot' }
+    const options = { all: true, to, by: 'bot', independentKeys: true }
     expect(await store.revert({ ...options, onProgress: (keys) => seen.push(...keys) })).toMatchObject({
       created: 1,
       overwritten: 3,
@@ -274,7 +274,9 @@ describe('a revert', () => {
       if (at % 100 === 0) await store.setMany(manyEntries.slice(at, at + 100))
     const { revision } = await bot.deleteRange({ prefix: 'k/' })
     await admin.updateStore(store.name, { maxKeys: manyEntries.length - 1 })
-    expect(await store.revert({ all: true, to: revision - 1, dryRun: true })).toMatchObject({
+    const options = { all: true, to: revision - 1, dryRun: true }
+    expect((await store.revert(options)).skipped).toEqual({ 'quota-exceeded': manyEntries.length })
+    expect(await store.revert({ ...options, independentKeys: true })).toMatchObject({
       created: manyEntries.length - 1,
       skipped: { 'quota-exceeded': 1 },
     })
@@ -285,7 +287,7 @@ describe('a revert', () => {
     await bot.deleteRange({ all: true })
     await setAll('yz', 'bad', bot)
     await admin.updateStore(store.name, { maxKeys: 2 })
-    expect(await store.revert({ all: true, to })).toMatchObject({
+    expect(await store.revert({ all: true, to, independentKeys: true })).toMatchObject({
       created: 2,
       deleted: 2,
       skipped: { 'quota-exceeded': 1 },
@@ -328,7 +330,7 @@ describe('a revert', () => {
     await expect(reader.revert({ all: true, to })).rejects.toMatchObject(denied)
     await expect(narrow.revert({ all: true, to, dryRun: true })).rejects.toMatchObject(denied)
     expect((await reader.revert({ all: true, to, dryRun: true })).overwritten).toBe(2)
-    await narrow.revert({ prefix: 'a', to })
+    await narrow.revert({ prefix: 'a', to, independentKeys: true })
     expect(await texts()).toEqual({ a: 'good', b: 'bad' })
 
     const ann = await storeAs({ name: 'ann', app: 'todo', user: 'ann' }, 'self')
@@ -350,6 +352,9 @@ describe('a revert', () => {
       [{ asOf: to + 100 }, 'asOf'],
       [{ by: '' }, 'by'],
       [{ prefix: '' }, 'prefix'],
+      [{ prefix: [] }, 'prefix'],
+      [{ prefix: ['a', ''] }, 'prefix'],
+      [{ prefix: Array.from({ length: 65 }, (_, at) => `${at}/`) }, 'prefix'],
       [{ all: true }, 'prefix'],
     ] as const)
       await expect(store.revert({ prefix: 'a', to, ...options })).rejects.toMatchObject({

@@ -111,6 +111,7 @@ export const ofStore = {
     list: 'stream of the past',
     changes: 'changes that match nothing',
     changedKeys: 'changed keys that match nothing',
+    revisionKeys: 'revert',
   } satisfies RowOf<HistoryQuery['type']>,
 }
 

@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks'
 import { Field } from '../../field.tsx'
 import { useSession } from '../../session.ts'
-import { UndoDialog } from './undo-dialog.tsx'
+import { Checkbox, UndoDialog } from './undo-dialog.tsx'
 
 export type RevertFields = { readonly prefix: string; readonly to: string; readonly by: string }
 
@@ -27,7 +27,13 @@ export function RevertDialog({
   const [prefix, setPrefix] = useState(initialFields.prefix)
   const [to, setTo] = useState(initialFields.to)
   const [by, setBy] = useState(initialFields.by)
-  const selection = { prefix, all: prefix === '', ...(by.trim() !== '' && { by: by.trim() }) }
+  const [independentKeys, setIndependentKeys] = useState(false)
+  const selection = {
+    prefix,
+    all: prefix === '',
+    independentKeys,
+    ...(by.trim() !== '' && { by: by.trim() }),
+  }
   return (
     <UndoDialog
       {...dialogProps}
@@ -54,6 +60,11 @@ export function RevertDialog({
         value={by}
         setValue={setBy}
         placeholder="any, or rule:subject"
+      />
+      <Checkbox
+        label="Revert each key by itself, even if that undoes half a transaction"
+        value={independentKeys}
+        setValue={setIndependentKeys}
       />
     </UndoDialog>
   )

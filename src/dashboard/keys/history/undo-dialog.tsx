@@ -5,9 +5,11 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import {
   earlierChangesDescription,
+  inStepsDescription,
   type KeyAction,
+  skipCauseOf,
+  skipCauses,
   skipDescriptions,
-  skipReasons,
 } from '../../../protocol/undo.ts'
 import type { UndoCounts, UndoOptions } from '../../../sdk/model/undo-types.ts'
 import { writtenKeyCountOf, zeroUndoCounts } from '../../../sdk/undo/counts.ts'
@@ -33,10 +35,14 @@ type UndoReport = {
   readonly isDryRun: boolean
   readonly counts: UndoCounts
   readonly exampleKeyActions: readonly KeyAction[]
+  readonly hasSteps: boolean
 }
 
 /** The report lists at most this many keys for each action, and for each reason to skip a key. */
 const maxExamples = 100
+
+/** The report always shows the keys with these causes, because the user must check them. */
+const alarmingCauses: readonly string[] = ['changed', 'tied', 'outside', 'split']
 
 export function UndoDialog<Result extends UndoCounts>({
   title,
@@ -154,25 +160,31 @@ export function Checkbox({
   )
 }
 
+function kindOf(keyAction: KeyAction): string {
+  return skipCauseOf(keyAction) ?? keyAction.action
+}
+
 function createProgressHandler(
   isDryRun: boolean,
   show: (report: UndoReport) => void,
 ): (keys: readonly KeyAction[], counts: UndoCounts) => void {
   const exampleKeyActions: KeyAction[] = []
   const exampleCountByKind = new Map<string, number>()
+  let hasSteps = false
   return (keys, counts) => {
+    hasSteps ||= keys.some(({ inSteps }) => inSteps)
     for (const keyAction of keys) {
-      const kind = keyAction.reason ?? keyAction.action
+      const kind = kindOf(keyAction)
       const count = exampleCountByKind.get(kind) ?? 0
       exampleCountByKind.set(kind, count + 1)
       if (count < maxExamples) exampleKeyActions.push(keyAction)
     }
-    show({ isDryRun, counts, exampleKeyActions })
+    show({ isDryRun, counts, exampleKeyActions, hasSteps })
   }
 }
 
 function ReportView({
-  report: { isDryRun, counts, exampleKeyActions },
+  report: { isDryRun, counts, exampleKeyActions, hasSteps },
   isBusy,
 }: {
   readonly report: UndoReport
@@ -182,7 +194,7 @@ function ReportView({
     { kind: 'create', count: counts.created, label: 'created' },
     { kind: 'overwrite', count: counts.overwritten, label: 'overwritten' },
     { kind: 'delete', count: counts.deleted, label: 'deleted' },
-    ...skipReasons.map((kind) => ({
+    ...skipCauses.map((kind) => ({
       kind,
       count: counts.skipped[kind] ?? 0,
       label: `skipped: ${skipDescriptions[kind]}`,
@@ -194,18 +206,20 @@ function ReportView({
       {!isBusy && writtenKeyCountOf(counts) === 0 && (
         <p>{isDryRun ? 'Nothing to change.' : 'No key was reported as written.'}</p>
       )}
+      {isDryRun && hasSteps && <p>{inStepsDescription}</p>}
       {groups.map(({ kind, count, label }) => (
-        <details key={kind} open={count <= 5 || kind === 'changed'}>
-          <summary class={kind === 'changed' ? 'failure' : ''}>
+        <details key={kind} open={count <= 5 || alarmingCauses.includes(kind)}>
+          <summary class={alarmingCauses.includes(kind) ? 'failure' : ''}>
             {formatCount(count, 'key')} {isDryRun && 'will be '}
             {label}
           </summary>
           <ul>
             {exampleKeyActions
-              .filter(({ action, reason }) => (reason ?? action) === kind)
-              .map(({ key, by, keepsEarlierChanges }) => (
+              .filter((keyAction) => kindOf(keyAction) === kind)
+              .map(({ key, by, tiedTo, keepsEarlierChanges }) => (
                 <li key={key}>
                   {keyLabel(key)} {by !== undefined && <small>last changed by {by}</small>}
+                  {tiedTo !== undefined && <small>held back by {keyLabel(tiedTo)}</small>}
                   {keepsEarlierChanges && <small>; {earlierChangesDescription}</small>}
                 </li>
               ))}
