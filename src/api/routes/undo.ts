@@ -23,7 +23,7 @@ export const undoRoutes = [
     url: '/v1/stores/:store/revert',
     // The route itself requires only some read grant in the store. The service then checks the grant for the
     // key or prefix to revert.
-    rule: storeReadRule,
+    rule: { ...storeReadRule, repeatableParameters: ['prefix'] },
     operationId: 'revertKeys',
     summary: 'Revert one page of keys to an earlier revision or time',
     query: RevertQuery,

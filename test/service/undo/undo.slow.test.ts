@@ -3,6 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import type { BackupRow } from '../../../src/protocol/backup.ts'
+import { noGrowth } from '../../../src/protocol/quota.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import {
   type Client,
@@ -132,43 +133,55 @@ describe('a revert', () => {
     await setAll('abce', 'later', bot)
     await bot.delete('b')
     const seen: KeyAction[] = []
-    const result = await store.revert({ all: true, to, asOf, independentKeys: true, onProgress: (keys) => seen.push(...keys) })
+    const result = await store.revert({
+      all: true,
+      to,
+      asOf,
+      independentKeys: true,
+      onProgress: (keys) => seen.push(...keys),
+    })
     expect(result).toMatchObject({ overwritten: 1, skipped: { changed: 4 } })
     expect(seen[0]).toEqual({ key: 'a', action: 'skip', reason: 'changed', by: 'bot' })
     expect(await texts()).toEqual({ a: 'later', c: 'later', d: 'good', e: 'later' })
   })
 
-  it('a revert does not overwrite a write that arrives while the revert is running (rule 38)', async () => {
-    await setAll('ab', 'bad')
-    const node = nodes.cluster.node('n1')
-    const { auth, reads, writes, transactions, history, audit, budget } = createService({ node, limits })
-    const target = { store: store.name, access: 'read-write' } as const
-    const permit = await auth.authorize({
-      tokenHash: hashOf(token),
-      mode: 'read',
-      target,
-      deadline: performance.now() + 60_000,
-    })
-    const content = { value: Buffer.from('good'), contentType: 'text/plain', expires: undefined }
-    const wanted = [...'abcd'].map((key) => ({
-      key: Buffer.from(key),
-      content: key === 'a' ? undefined : content,
-    }))
-    const context = { node, auth, limits, clock: realClock, reads, writes, transactions, history, audit }
-    const reservation = budget.answers.reservation(permit.tokenHash)
-    const compared = await compareKeys(context, permit, wanted, { includeExpired: false, reservation })
-    await setAll('abc', 'later', bot)
-    // This write simulates a delayed earlier attempt of the same revert.
-    await store.set('d', 'good', { contentType: 'text/plain' })
-    const done = await executeRewrites(
-      context,
-      permit,
-      compared.map((one) => planKeyRewrite(permit, one)),
-      reservation,
-    )
-    expect(done.map(({ reason }) => reason)).toEqual(['changed', 'changed', 'changed', undefined])
-    expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later', d: 'good' })
-  })
+  it.each([
+    { areTied: false, skipped: 'abc', last: 'good' },
+    { areTied: true, skipped: 'abcde', last: undefined },
+  ])(
+    'a revert does not overwrite a write that arrives while it is running (rule 38): tied keys: $areTied',
+    async ({ areTied, skipped, last }) => {
+      await setAll('ab', 'bad')
+      const node = nodes.cluster.node('n1')
+      const { auth, reads, writes, transactions, history, audit, budget } = createService({ node, limits })
+      const target = { store: store.name, access: 'read-write' } as const
+      const permit = await auth.authorize({
+        tokenHash: hashOf(token),
+        mode: 'read',
+        target,
+        deadline: performance.now() + 60_000,
+      })
+      const content = { value: Buffer.from('good'), contentType: 'text/plain', expires: undefined }
+      const wanted = [...'abcde'].map((key) => ({
+        key: Buffer.from(key),
+        content: key === 'a' ? undefined : content,
+      }))
+      const context = { node, auth, limits, clock: realClock, reads, writes, transactions, history, audit }
+      const reservation = budget.answers.reservation(permit.tokenHash)
+      const compared = await compareKeys(context, permit, wanted, { includeExpired: false, reservation })
+      await setAll('abc', 'later', bot)
+      // This write simulates a delayed earlier attempt of the same revert.
+      await store.set('d', 'good', { contentType: 'text/plain' })
+      const plans = compared.map((one) => planKeyRewrite(permit, one))
+      const operations = plans.flatMap(({ write }) => write?.operations ?? [])
+      const write = { keys: compared, operations, growth: noGrowth }
+      const tiedPlans = plans.map((plan) => ({ ...plan, write }))
+      const done = await executeRewrites(context, permit, areTied ? tiedPlans : plans, reservation)
+      expect(done.flatMap(({ key, reason }) => (reason === 'changed' ? key : []))).toEqual([...skipped])
+      expect(done.at(-1)?.tiedTo).toBe(areTied ? 'a' : undefined)
+      expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later', d: 'good', e: last })
+    },
+  )
 
   it("a revert of one token's changes keeps the writes of every other token (rule 38)", async () => {
     const to = await setAll('abcde', 'first')
