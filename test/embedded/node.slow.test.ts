@@ -164,6 +164,12 @@ describe('a store of an embedded node', () => {
     expect(await store.get('eu/grüße')).toEqual(Uint8Array.of(0, 255, 10))
     expect(await store.revert({ prefix: 'eu/', to })).toMatchObject({ deleted: 1, overwritten: 1 })
     expect(await store.getText('eu/until')).toBe('newer')
+    const { revision } = await store.setMany([
+      ['eu/a', ''],
+      ['us/a', ''],
+    ])
+    expect((await store.revert({ prefix: 'us/', to: revision - 1 })).skipped).toEqual({ outside: 1 })
+    expect((await store.revert({ prefix: ['eu/', 'us/'], to: revision - 1 })).deleted).toBe(2)
   })
 
   it('grants a lock to 20 waiters in arrival order, even if the store allows only tiny values', async () => {

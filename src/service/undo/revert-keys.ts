@@ -40,7 +40,7 @@ export type PlannedKey = {
    *
    * - `pending`: the plan writes the key.
    * - `settled`: the key is already as the revert would leave it.
-   * - `done`: the same, but this token has written the key since `asOf`, probably in this revert.
+   * - `done`: the same, but this token has written the key alone since `asOf`, as a revert in steps does.
    * - `stays`: the key keeps a change that the revert cannot or must not undo.
    */
   readonly standing: 'pending' | 'settled' | 'done' | 'stays'
@@ -139,7 +139,9 @@ function planKey(
   })
   const hasWantedContent = keyToRewrite.hasWantedContent && !isPurged
   const isRightlyGone = currentItem === undefined && !isPurged && shouldBeGone
-  const hasRaced = currentItem?.revision !== historyRow.current?.revision
+  // A later transaction holds the key's group back, even if it has left the earlier value. A transfer out of an
+  // account can cancel a transfer into it, and undoing only the other half of the first would lose money.
+  const isInLaterTransaction = historyRow.isSharedByOthers || (historyRow.sharedRevisions?.at(-1) ?? 0) > asOf
   if ((hasWantedContent || isRightlyGone) && last.revision > asOf && last.by === permit.token.name) {
     // This token has written the key after the revert began: with its transaction on an earlier page, or in an
     // attempt whose response was lost. Report the key as reverted, so that the client's counts are right.
@@ -150,12 +152,9 @@ function planKey(
       action,
       ...earlierChangesField,
     } as const
-    return planned('done', dryRun ? undefined : { reportedAction })
+    return planned(isInLaterTransaction ? 'stays' : 'done', dryRun ? undefined : { reportedAction })
   }
-  // A later write holds the key's transaction back, even if it has left the earlier value. A transfer out of an
-  // account can cancel a transfer into it, and undoing only the other half of the first would lose money.
-  const keepsLaterWrite = historyRow.changedByOthers || (last.revision > asOf && last.type !== 'expire')
-  if (hasWantedContent) return planned(keepsLaterWrite ? 'stays' : 'settled')
+  if (hasWantedContent) return planned(isInLaterTransaction ? 'stays' : 'settled')
   let reason: SkipReason | undefined = isPurged
     ? 'purged'
     : wasLeased && !shouldDelete
@@ -167,14 +166,14 @@ function planKey(
     reason = 'changed'
   // The key has changed between the read of its history and the read of its value. Skip it as `changed`. The
   // report names no author, because the history that was read does not have this change yet.
-  if (reason === undefined && hasRaced)
+  if (reason === undefined && currentItem?.revision !== historyRow.current?.revision)
     return planned('stays', planKeyRewrite(permit, keyToRewrite, 'changed'))
   if (last.revision > asOf || historyRow.changedByOthers) reason ??= 'changed'
   const { reportedAction, write } = planKeyRewrite(permit, keyToRewrite, reason)
   const notes = { ...(last.by !== undefined && { by: last.by }), ...(write && earlierChangesField) }
   // A program must expect its expiring and leased keys to vanish, so their absence splits no transaction.
   const isHarmlessSkip = currentItem === undefined && (reason === 'expired' || reason === 'leased')
-  return planned(write ? 'pending' : isHarmlessSkip && !keepsLaterWrite ? 'settled' : 'stays', {
+  return planned(write ? 'pending' : isHarmlessSkip && !isInLaterTransaction ? 'settled' : 'stays', {
     reportedAction: { ...reportedAction, ...notes },
     ...(write && { write }),
   })

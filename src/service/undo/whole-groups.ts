@@ -32,7 +32,7 @@ export class WholeGroups {
   readonly #groupByWrite = new Map<PlannedWrite, Group>()
   readonly #writeByRevision = new Map<number, PlannedWrite>()
   /** The page's keys that belong to a group which is written in steps. */
-  readonly #keysInSteps = new Map<string, PlannedKey>()
+  readonly #keysInSteps = new Set<string>()
   /** The keys before this one were on earlier pages. */
   #firstName = ''
 
@@ -77,15 +77,14 @@ export class WholeGroups {
       const group = write && this.#groupByWrite.get(write)
       if (group && action.reason === 'quota-exceeded') this.#remember(group, overQuota)
       else if (group && this.#revert.dryRun) this.#remember(group, { type: 'counted' })
-      const planned = this.#keysInSteps.get(action.key)
-      if (planned === undefined || planned.standing === 'settled') return action
+      if (!this.#keysInSteps.has(action.key)) return action
       return action.action === 'skip' ? { ...action, tie: 'split' } : { ...action, inSteps: true }
     })
   }
 
   /** One of the revisions of the key's group; undefined if the group does not matter to the key's report. */
   #revisionOf({ plan, historyRow, standing }: PlannedKey): number | undefined {
-    const matters = standing === 'pending' || (standing === 'stays' && plan !== undefined)
+    const matters = standing === 'pending' || (standing === 'stays' && plan?.reportedAction.action === 'skip')
     return matters ? tyingRevisionsOf(this.#revert, historyRow)[0] : undefined
   }
 
@@ -109,7 +108,7 @@ export class WholeGroups {
     const decision = this.#decisionOf(planned)
     if (plan === undefined || decision === undefined) return plan
     const { reportedAction } = plan
-    if (decision.type === 'inSteps') this.#keysInSteps.set(reportedAction.key, planned)
+    if (decision.type === 'inSteps') this.#keysInSteps.add(reportedAction.key)
     if (decision.type === 'inSteps' || plan.write === undefined) return plan
     if (decision.type === 'skip')
       return { reportedAction: { key: reportedAction.key, action: 'skip', ...decision.why } }
@@ -131,8 +130,7 @@ export class WholeGroups {
     const plannedKeys: PlannedKey[] = []
     for (const { name } of group.members) {
       const planned = this.#plannedKeyByName.get(name)
-      // The revert would have written the whole group at once, so a single done key is somebody's later write.
-      if (planned?.standing !== 'pending' && planned?.standing !== 'settled') return skipForKey(name)
+      if (planned === undefined || planned.standing === 'stays') return skipForKey(name)
       plannedKeys.push(planned)
     }
     const writes = plannedKeys.flatMap(({ plan }) => plan?.write ?? [])

@@ -50,6 +50,7 @@ type KeyAuthorship = {
   changedByOthers: boolean
   hasEarlierStreak: boolean
   sharedRevisions: number[]
+  isSharedByOthers: boolean
   throughRevision: number
 }
 
@@ -222,6 +223,7 @@ class ChangedKeysReader {
       changedByOthers: false,
       hasEarlierStreak: false,
       sharedRevisions: [],
+      isSharedByOthers: false,
       throughRevision: this.#afterRevision,
     }
     const previouslyFoundChange = earlierAuthorship?.firstMatchingChange
@@ -265,6 +267,7 @@ class ChangedKeysReader {
       changedByOthers = false,
       hasEarlierStreak = false,
       sharedRevisions = [],
+      isSharedByOthers = false,
     }: Partial<KeyAuthorship> & { readonly last: FoundChange },
   ): Promise<void> {
     if (firstMatchingChange === undefined) return
@@ -281,7 +284,7 @@ class ChangedKeysReader {
       last: { type, revision, time, by: nameOfAuthor(by) },
       changedByOthers,
       hasEarlierStreak,
-      ...(this.#query.maxSharedRevisions !== undefined && { sharedRevisions }),
+      ...(this.#query.maxSharedRevisions !== undefined && { sharedRevisions, isSharedByOthers }),
     })
     this.#resultBytes += rowKey.length + (versionBefore?.value?.length ?? 0) + 8 * sharedRevisions.length
   }
@@ -318,6 +321,7 @@ function updateAuthorship(
         authorship.changedByOthers = false
         authorship.hasEarlierStreak = true
         authorship.sharedRevisions = []
+        authorship.isSharedByOthers = false
       }
       authorship.firstMatchingChange ??= change
       if (
@@ -325,8 +329,10 @@ function updateAuthorship(
         view.mayShareRevision(change)
       )
         authorship.sharedRevisions.push(change.revision)
-    } else if (authorship.firstMatchingChange !== undefined && change.by !== undefined)
+    } else if (authorship.firstMatchingChange !== undefined && change.by !== undefined) {
       authorship.changedByOthers = true
+      authorship.isSharedByOthers ||= view.mayShareRevision(change)
+    }
     authorship.throughRevision = change.revision
   }
 }

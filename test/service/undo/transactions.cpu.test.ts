@@ -88,7 +88,7 @@ it(
 
 it.each<[string, (scene: Scene) => Promise<unknown>]>([
   ['was purged', ({ store }) => store.purgeHistory('a')],
-  ['has its earlier value by a later write', ({ store }) => store.set('a', 'good')],
+  ['has its earlier value by a later transaction', ({ store }) => write(store, 'az', 'good')],
   ['returns only to a later write', ({ store, bot }) => store.set('a', 'edited').then(() => bot.delete('a'))],
 ])('skips the partner of a key that %s', (_, spoil) =>
   play(async (scene) => {
@@ -98,6 +98,16 @@ it.each<[string, (scene: Scene) => Promise<unknown>]>([
     const { keys } = await revert(scene.store, { all: true, to, by: 'bot' })
     expect([keys.at(-1), await scene.store.getText('b')]).toEqual([held('b', 'tied', 'a'), 'bad'])
   })(),
+)
+
+it(
+  'reverts the rest of a transaction after one of its keys was put back by hand',
+  play(async ({ store, bot }) => {
+    const to = await write(store, 'ab', 'good')
+    await write(bot, 'ab', 'bad')
+    await store.set('a', 'good')
+    expect(await store.revert({ all: true, to, by: 'bot' })).toMatchObject({ overwritten: 1, unchanged: 1 })
+  }),
 )
 
 it(
@@ -137,21 +147,20 @@ it(
   }),
 )
 
-it.each([
-  ['plain', 'kept'],
-  ['kept', 'plain'],
-  ['kept', 'plain', 'kept'],
-])('skips a transaction that has also written a store without history: %s, %s, %s', (...stores) =>
-  play(async ({ store, botClient }) => {
-    const to = await write(store, ['start'], '')
-    await botClient.transact((tx) => {
-      for (const [at, name] of stores.entries()) tx.set(name, `${at}`, 'bad')
-    })
-    expect(await store.revert({ all: true, to })).toMatchObject({
-      deleted: 0,
-      skipped: { outside: stores.length - 1 },
-    })
-  })(),
+it.each(['plain kept', 'kept plain', 'kept plain kept'])(
+  'skips a transaction that has also written a store without history: %s',
+  (order) =>
+    play(async ({ store, botClient }) => {
+      const stores = order.split(' ')
+      const to = await write(store, ['start'], '')
+      await botClient.transact((tx) => {
+        for (const [at, name] of stores.entries()) tx.set(name, `${at}`, 'bad')
+      })
+      expect(await store.revert({ all: true, to })).toMatchObject({
+        deleted: 0,
+        skipped: { outside: stores.length - 1 },
+      })
+    })(),
 )
 
 it(

@@ -124,6 +124,7 @@ const revert: Route = (draw, { revision }) => {
       asOf: draw.maybe(recent, 0.15),
       cursor: draw.maybe(() => draw.text('1.2.0.AAAA.AAAA', 6000), 0.05),
       includeExpired: flag(draw),
+      independentKeys: draw.maybe(() => flag(draw)),
       dryRun: draw.maybe(() => flag(draw)),
     },
   }

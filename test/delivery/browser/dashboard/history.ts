@@ -76,7 +76,7 @@ export function historySteps(): void {
     await eventually(async () => expect(await versions.textContent()).not.toMatch(/two|three|Restore/))
   })
 
-  it("the dashboard's history view undoes a prefix delete, except for keys that changed after the preview", async () => {
+  it("the dashboard's history view undoes no part of a prefix delete after one key has changed, unless the keys are independent", async () => {
     await using other = await client()
     const store = other.store('shop')
     await store.setMany(Array.from({ length: 150 }, (_, at) => [`order/${at}`, `${at}`] as const))
@@ -97,6 +97,14 @@ export function historySteps(): void {
     await revert.waitFor()
     await store.set('order/7', 'later')
     await revert.click()
+    await page.getByText('148 keys skipped: written together with a key that stays').waitFor()
+    await page.getByText('held back by order/7').first().waitFor()
+    await checkAccessibility()
+    await page.getByRole('button', { name: 'Close' }).click()
+    await page.getByRole('listitem').filter({ hasText: 'deleted by cleanup' }).getByRole('button').click()
+    await page.getByLabel('Revert each key by itself').check()
+    await page.getByRole('button', { name: 'Show plan' }).click()
+    await page.getByRole('button', { name: 'Revert 148 keys' }).click()
     await page.getByText('1 key skipped: changed meanwhile').waitFor()
     await page.getByRole('button', { name: 'Close' }).click()
     await page.getByRole('treeitem', { name: 'shop 151' }).waitFor()
