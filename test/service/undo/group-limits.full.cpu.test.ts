@@ -9,8 +9,8 @@ it.each([
   { keyBytes: 2000, limit: groupLimits.keyBytes, rounds: Math.ceil(groupLimits.keyBytes / 2000 / 1000) },
 ])(
   'a revert refuses a group above the limit of $limit, and names the way on',
-  ({ keyBytes, limit, rounds }) =>
-    simulate({ nodes: 1, stores: [{ name: 'kept', history: '1h' }] }, async (cluster) => {
+  async ({ keyBytes, limit, rounds }) => {
+    await simulate({ nodes: 1, stores: [{ name: 'kept', history: '1h' }] }, async (cluster) => {
       const store = cluster.client().store('kept')
       const { revision: to } = await store.set('start', '')
       const entries = Array.from({ length: 1000 }, (_, at) => [String(at).padStart(keyBytes), ''] as const)
@@ -21,5 +21,6 @@ it.each([
         message: expect.stringContaining('--independent-keys'),
       })
       expect((await store.revert({ all: true, to, independentKeys: true })).deleted).toBe(entries.length)
-    }),
+    })
+  },
 )

@@ -130,62 +130,66 @@ function modelRevert(
   return reverted
 }
 
-it.each([1, 2, 3])('a revert keeps the invariants of random transactions (rule 38): seed %i', (seed) => {
-  const stores = ['near', 'far'].map((name) => ({ name, history: '1h' }))
-  return simulate({ seed, nodes: 1, stores }, async (cluster) => {
-    const random = new Random(seed)
-    const admin = cluster.client('admin')
-    const clients: Record<string, Client> = { admin }
-    for (const name of ['release', 'customer']) {
-      const { secret } = await admin.mintToken({ name, stores: ['near', 'far'] })
-      clients[name] = cluster.client(name, { token: secret })
-    }
-    const store = admin.store('near')
-    const seen = { written: 0, tied: 0 }
-    for (let round = 0; round < roundsPerSeed; round += 1) {
-      const root = `${round}/`
-      const bank = new Bank(clients, random, root)
-      await bank.trade(4, ['customer'])
-      const { revision: to } = await store.count()
-      bank.log.length = 0
-      await bank.trade(2 + random.below(8), ['release', 'release', 'customer'])
-      const by = random.happens(0.7) ? 'release' : undefined
-      const selection = random.happens(0.7) ? prefixes : random.shuffled(prefixes).slice(1)
-      const options: RevertOptions = {
-        prefix: selection.map((prefix) => root + prefix),
-        to,
-        ...(by && { by }),
+it.each([1, 2, 3])(
+  'a revert keeps the invariants of random transactions (rule 38): seed %i',
+  async (seed) => {
+    const stores = ['near', 'far'].map((name) => ({ name, history: '1h' }))
+    await simulate({ seed, nodes: 1, stores }, async (cluster) => {
+      const random = new Random(seed)
+      const admin = cluster.client('admin')
+      const clients: Record<string, Client> = { admin }
+      for (const name of ['release', 'customer']) {
+        const { secret } = await admin.mintToken({ name, stores: ['near', 'far'] })
+        clients[name] = cluster.client(name, { token: secret })
       }
-      const { asOf } = await store.revert({ ...options, dryRun: true })
-      const plannedCount = bank.log.length
-      await bank.trade(random.below(3), Object.keys(clients))
-      const expected = modelRevert(bank.log, await bank.check(admin), { by, selection, plannedCount })
+      const store = admin.store('near')
+      const seen = { written: 0, tied: 0 }
+      for (let round = 0; round < roundsPerSeed; round += 1) {
+        const root = `${round}/`
+        const bank = new Bank(clients, random, root)
+        await bank.trade(4, ['customer'])
+        const { revision: to } = await store.count()
+        bank.log.length = 0
+        await bank.trade(2 + random.below(8), ['release', 'release', 'customer'])
+        const by = random.happens(0.7) ? 'release' : undefined
+        const selection = random.happens(0.7) ? prefixes : random.shuffled(prefixes).slice(1)
+        const options: RevertOptions = {
+          prefix: selection.map((prefix) => root + prefix),
+          to,
+          ...(by && { by }),
+        }
+        const { asOf } = await store.revert({ ...options, dryRun: true })
+        const plannedCount = bank.log.length
+        await bank.trade(random.below(3), Object.keys(clients))
+        const expected = modelRevert(bank.log, await bank.check(admin), { by, selection, plannedCount })
 
-      if (round % 2 === 0) {
-        const plan = await store.revert({ ...options, asOf, dryRun: true })
-        const result = await store.revert({ ...options, asOf, onProgress: () => bank.check(admin) })
-        expect(await bank.check(admin), `round ${round}`).toEqual(expected)
-        expect(result.skipped).toEqual(plan.skipped)
-        expect([result.created, result.overwritten]).toEqual([plan.created, plan.overwritten])
-        seen.written += result.created + result.overwritten + result.deleted
-        seen.tied += result.skipped.tied ?? 0
-        continue
-      }
-      const race = delay(random.below(10)).then(() => bank.trade(4, Object.keys(clients)))
-      const hangUp = new Error('the client hangs up')
-      const onProgress = async () => {
+        if (round % 2 === 0) {
+          const plan = await store.revert({ ...options, asOf, dryRun: true })
+          const result = await store.revert({ ...options, asOf, onProgress: () => bank.check(admin) })
+          expect(await bank.check(admin), `round ${round}`).toEqual(expected)
+          expect(result.skipped).toEqual(plan.skipped)
+          expect([result.created, result.overwritten]).toEqual([plan.created, plan.overwritten])
+          seen.written += result.created + result.overwritten + result.deleted
+          seen.tied += result.skipped.tied ?? 0
+          continue
+        }
+        const race = delay(random.below(10)).then(() => bank.trade(4, Object.keys(clients)))
+        const hangUp = new Error('the client hangs up')
+        const onProgress = async () => {
+          await bank.check(admin)
+          if (random.happens(0.2)) throw hangUp
+        }
+        await store.revert({ ...options, asOf, onProgress }).catch(async (error: unknown) => {
+          if (error !== hangUp) throw error
+          await store.revert({ ...options, asOf })
+        })
+        await race
         await bank.check(admin)
-        if (random.happens(0.2)) throw hangUp
       }
-      await store.revert({ ...options, asOf, onProgress }).catch(async (error: unknown) => {
-        if (error !== hangUp) throw error
-        await store.revert({ ...options, asOf })
-      })
-      await race
-      await bank.check(admin)
-    }
-    expect(Math.min(seen.written, seen.tied), 'the seed reverts some keys, and ties others').toBeGreaterThan(
-      0,
-    )
-  })
-})
+      expect(
+        Math.min(seen.written, seen.tied),
+        'the seed reverts some keys, and ties others',
+      ).toBeGreaterThan(0)
+    })
+  },
+)

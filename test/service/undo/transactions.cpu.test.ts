@@ -17,13 +17,14 @@ type Scene = {
 
 function play(scene: (scene: Scene) => Promise<void>): () => Promise<void> {
   const stores = [{ name: 'kept', history: '1h' }, { name: 'plain' }]
-  return () =>
-    simulate({ nodes: 1, stores }, async (cluster) => {
+  return async () => {
+    await simulate({ nodes: 1, stores }, async (cluster) => {
       const admin = cluster.client('admin')
       const clientOf = (token: string) => cluster.client('app', { token })
       const botClient = clientOf((await admin.mintToken({ name: 'bot', stores: ['kept', 'plain'] })).secret)
       await scene({ admin, store: admin.store('kept'), bot: botClient.store('kept'), botClient, clientOf })
     })
+  }
 }
 
 async function write(store: Store, keys: Iterable<string>, value: string | Buffer): Promise<number> {
