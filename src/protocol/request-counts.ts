@@ -66,9 +66,9 @@ export function sumRequestCounts(parts: readonly (RequestCounts | undefined)[]):
 
 /**
  * Whether an operator must act on an error. That excludes a caller's mistake, an answer such as a missing
- * key, and one user's own limit. It also excludes a node that starts or stops, because clients then move on.
+ * key, and one user's or tenant's own limit. It also excludes a node that starts or stops, because clients then move on.
  */
 export function isFailure({ code, status, field = '' }: TrivetError): boolean {
-  if (code === 'quota-exceeded' || code === 'overloaded') return !/ of a (user|subject)$/.test(field)
+  if (code === 'quota-exceeded' || code === 'overloaded') return !/ of a (user|subject|minter)$/.test(field)
   return status >= 500 && code !== 'not-ready' && code !== 'shutting-down'
 }

@@ -19,7 +19,7 @@ export const MaxKeys = Type.Integer({ minimum: 1, description: 'The quota for th
 
 export const UserQuota = Type.Object(
   { maxKeys: MaxKeys, maxBytes: MaxBytes },
-  { title: 'UserQuota', description: 'The quota of each user and bot of an app' },
+  { title: 'UserQuota', description: 'Limits the keys under the prefix of a user or token' },
 )
 
 export const settingsFields = {

@@ -73,6 +73,7 @@ export type {
 export type {
   AppKey,
   ChangeMemberOptions,
+  GrantChanges,
   MintedToken,
   NewGrant,
   NewPrincipal,
@@ -81,6 +82,7 @@ export type {
   RotatedToken,
   RotateOptions,
   TokenChanges,
+  TokenQuota,
   UpdatedToken,
 } from './rest/administration.ts'
 export type { AuditOptions, UsageOptions } from './rest/audit.ts'

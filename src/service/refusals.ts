@@ -25,11 +25,15 @@ export type CommandSender = {
   readonly key?: Uint8Array | undefined
 }
 
+type Refusal = Extract<Outcome, { type: 'refused' }>
+
 /**
  * Messages that replace the default error messages for one command. A key is an error code, optionally
  * followed by the refused field, as in `access-denied ttl`. A key with a field takes precedence.
  */
-export type MessageOverrides = Partial<Record<ErrorCode | `${ErrorCode} ${'grants' | 'ttl'}`, string>>
+export type MessageOverrides = Partial<
+  Record<ErrorCode | `${ErrorCode} ${NonNullable<Refusal['field']>}`, string>
+>
 
 export function invalid(field: string | undefined, message: string, details?: ErrorDetails): TrivetError {
   return new TrivetError('invalid-request', message, { ...details, field })
@@ -137,6 +141,12 @@ function quotaMessage(
   limit: number | undefined,
   { token, store }: CommandSender,
 ): string {
+  if (field === 'keys of a minter' || field === 'bytes of a minter')
+    return `The write would exceed the quota of ${limit} ${field === 'keys of a minter' ? 'keys' : 'bytes'} that the token ${token.name} shares with its minter: delete keys, or raise the minter's quota`
+  if (field === 'grants with a quota of minters')
+    return `The token ${token.name} and its minters have more than ${limit} grants that may write under a quota: remove such a grant, or the quota of one of these tokens`
+  if (field === 'minters under a quota')
+    return `The token ${token.name} has a chain of more than ${limit} minters, in a team with a quota: use a token with a shorter chain`
   if (field !== 'maxKeys' && field !== 'maxBytes') return leaseQuotaMessage(field, limit, token)
   const subjectText = store === '' ? 'A store of this request' : `The store ${store}`
   return `${subjectText} must stay within its quota of ${limit} ${field === 'maxKeys' ? 'keys' : 'bytes'}: delete keys, or raise ${field}`
@@ -179,17 +189,17 @@ export function resultTooLarge(index?: number): TrivetError {
 
 /** Returns the error for a command that the state machine has refused. */
 export function errorForRefusal(
-  { code, revision, limit, field, index, used }: Extract<Outcome, { type: 'refused' }>,
+  { code, revision, limit, field, index, used }: Refusal,
   { token, store, key }: CommandSender,
   messages: MessageOverrides = {},
 ): TrivetError {
   const errorWithMessage = (message: string) =>
     new TrivetError(code, message, { revision, limit, field, index })
-  // When the state machine refuses to create or change a token, it gives the reason in `field`: `grants` or
-  // `ttl`. That is not the name of a request field. So it only selects the message, and is left out of the
+  // When the state machine refuses to create or change a token, it gives the reason in `field`, such as
+  // `grants`. That is not the name of a request field. So it only selects the message, and is left out of the
   // error.
-  const fieldMessage = field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined
-  if (fieldMessage !== undefined) return new TrivetError(code, fieldMessage)
+  const fieldMessage = field && messages[`${code} ${field}`]
+  if (fieldMessage !== undefined) return new TrivetError(code, fieldMessage, { limit })
   const customMessage = messages[code]
   if (customMessage !== undefined) return errorWithMessage(customMessage)
   if (limit !== undefined && (field === 'stores' || field === 'apps' || field === 'tokens')) {
@@ -207,7 +217,8 @@ export function errorForRefusal(
         return notUndoableError(store, field, { limit, actual: used })
       if (field === 'keys of a user' || field === 'bytes of a user') {
         const unit = field === 'keys of a user' ? 'keys' : 'bytes'
-        const message = `The write would exceed this user's quota of ${limit} ${unit}, with ${used ?? `more than ${limit}`} in use: delete keys${unit === 'keys' ? '' : ', or shorten values'}`
+        const isServiceToken = token.principal.type === 'component' && token.login !== true
+        const message = `The write would exceed this ${isServiceToken ? 'token' : 'user'}'s quota of ${limit} ${unit}, with ${used ?? `more than ${limit}`} in use: delete keys${unit === 'keys' ? '' : ', or shorten values'}`
         return new TrivetError(code, message, { limit, field, actual: used })
       }
       return errorWithMessage(quotaMessage(field, limit, { token, store }))

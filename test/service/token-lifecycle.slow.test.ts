@@ -4,6 +4,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { grantText } from '../../src/cli/commands/tokens.ts'
 import { type Client, connect, type NewGrant } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -210,6 +211,72 @@ describe('a token update', () => {
   })
 })
 
+describe('a change of single grants', () => {
+  const grantsOf = async (name: string) =>
+    (await admin.tokens()).find((token) => token.name === name)?.grants.map(grantText)
+  const update = (flags: string) => trivet('token', 'update', ...flags.split(' '))
+
+  it('does not bring back a grant that another admin has removed, and keeps the right to mint', async () => {
+    const shop = await mint(admin, 'shop', ['default', 'other'])
+    await mint(shop, 'clerk', ['default', 'other'])
+    await Promise.all([
+      admin.updateToken('shop', { removeStores: ['other'] }),
+      update('shop --add-store past:read --prefix p/'),
+    ])
+    expect(await grantsOf('shop')).toEqual(['default', 'past:read "p/"'])
+    expect(await grantsOf('clerk')).toEqual(['default'])
+    expect((await shop.me()).principal.mint).toBe(true)
+    await update('shop --remove-store default --add-store default:read --no-mint')
+    expect(await grantsOf('shop')).toEqual(['past:read "p/"', 'default:read'])
+    expect((await shop.me()).principal.mint).toBeUndefined()
+    expect((await admin.audit({ action: 'token-update', limit: 1 })).entries[0]?.details).toEqual({
+      name: 'shop',
+      added: 'default:read',
+      removed: 'default:any',
+      mint: false,
+    })
+  })
+
+  it('removes all grants within a store or prefix, or exactly the grant that names its access', async () => {
+    const within = (prefix: string) => ({ store: 'default', prefix })
+    await mint(admin, 'mixed', [
+      'default',
+      within('a/1'),
+      { ...within('a/2'), access: 'read' },
+      within('b/'),
+      within('c/'),
+    ])
+    await admin.updateToken('mixed', { removeStores: [{ store: 'default', access: 'read-write' }] })
+    await update('mixed --remove-store default --prefix a/')
+    expect(await grantsOf('mixed')).toEqual(['default "b/"', 'default "c/"'])
+    await update('mixed --remove-store default')
+    expect(await grantsOf('mixed')).toEqual([])
+  })
+
+  it('refuses a removal that leaves the access, and a grant that the token cannot have', async () => {
+    const owner = await mint(admin, 'owner', ['default', { store: 'default', prefix: 'a/' }])
+    await mint(owner, 'owned', ['default'])
+    const add = { addStores: ['other'] }
+    for (const [call, message] of [
+      [() => admin.updateToken('owner', { ...add, removeStores: ['defualt'] }), 'lacks a grant'],
+      [
+        () => admin.updateToken('owner', { removeStores: [{ store: 'default', prefix: 'a/' }] }),
+        'a wider grant',
+      ],
+      [
+        () => admin.updateToken('owner', { addStores: [{ store: 'other', prefix: undefined }] }),
+        'is undefined',
+      ],
+      [() => admin.updateToken('owner', { ...add, stores: ['default'] }), 'replaces all permissions'],
+      [() => admin.updateToken('admin', add), 'no service token'],
+      [() => owner.updateToken('owned', add), 'within the grants of its minter'],
+      [() => owner.updateToken('owner', add), 'has not minted owner'],
+    ] as const)
+      await expect(call()).rejects.toThrow(message)
+    expect(await grantsOf('owner')).toEqual(['default', 'default "a/"'])
+  })
+})
+
 describe('the command line', () => {
   it('updates and rotates a token, and prints its expiry', async () => {
     const first = (await trivet('token', 'create', 'cart', '--store', 'default', '--ttl', '1d')).stdout.trim()
@@ -227,7 +294,13 @@ describe('the command line', () => {
       /^cart +service +other:read "c\/" +-\ncart +earlier secret +other:read/m,
     )
     expect(await statusOf(first)).toBe(200)
-    for (const flags of [[], ['--mint'], ['--admin', '--monitor']])
+    for (const flags of [
+      [],
+      ['--prefix', 'a'],
+      ['--admin', '--monitor'],
+      ['--store', 'a', '--add-store', 'b'],
+      ['--admin', '--quota', '1,1'],
+    ])
       expect((await trivet('token', 'update', 'cart', ...flags)).status).toBe(2)
     expect(
       (await admin.audit({ action: 'token-update', limit: 2 })).entries.map(({ details }) => details),
@@ -282,6 +355,106 @@ describe('the command line', () => {
     expect(await Promise.all(secrets.map(statusOf))).toEqual(secrets.map(() => 401))
     expect(output).toMatch(/leaked +own.*leaked:eve +large.*made-again +price/s)
     expect([await all(store.getKeys()), await store.getText('price')]).toEqual([['bystander', 'price'], '1'])
+  })
+})
+
+describe("a token's quota", () => {
+  const quota = { maxKeys: 2, maxBytes: 1024 }
+  const under = (prefix: string) => [{ store: 'past', prefix }]
+  const write = (client: Client, key: string) => client.store('past').set(key, 'v')
+
+  it('binds the token and its minted tokens together, in every protocol', async () => {
+    const tenant = await mint(admin, 'tenant', under('t/'), { quota })
+    const first = await mint(tenant, 'first', under('t/1/'), { quota })
+    await mint(await mint(tenant, 'between', under('t/')), 'second', under('t/2/'))
+    await write(first, 't/1/a')
+    await write(tenant, 't/a')
+    for (const name of ['REST', 'batch', 'transaction', 'SDK', 'embedded', 'Redis', 'Redis script'])
+      for (const as of ['tenant', 'second']) {
+        const result = await protocols[name]?.(server, {
+          op: 'set',
+          as,
+          store: 'past',
+          key: 't/2/a',
+          bytes: 1,
+        })
+        expect(String(result), `${name} as ${as}`).toMatch(/quota/)
+      }
+    await expect(write(tenant, 't/b')).rejects.toMatchObject({
+      detail: expect.stringContaining("this token's quota of 2 keys"),
+      actual: 2,
+    })
+    await expect(write(first, 't/1/b')).rejects.toMatchObject({
+      detail: expect.stringContaining('shares with its minter'),
+      limit: 2,
+      actual: undefined,
+    })
+    await tenant.store('past').delete('t/a')
+    await write(first, 't/1/b')
+  })
+
+  it('stays through a rotation and new grants, and a change holds for minted tokens and logins at once', async () => {
+    await trivet(
+      'token',
+      'create',
+      'firm',
+      '--store',
+      'past',
+      '--prefix',
+      'f/',
+      '--mint',
+      '--quota',
+      '2,1KiB',
+    )
+    const firm = clientOf((await admin.rotateToken('firm')).secret)
+    await admin.updateToken('firm', { stores: under('g/'), mint: true })
+    const staff = await mint(firm, 'staff', under('g/'), { quota })
+    expect(await staff.me()).toMatchObject({ quota, minterQuota: quota })
+    await write(staff, 'g/a')
+    await trivet('token', 'update', 'firm', '--quota', '1,1KiB')
+    await expect(write(staff, 'g/b')).rejects.toThrow('quota of 1 keys')
+    expect((await staff.me()).minterQuota?.maxKeys).toBe(1)
+    expect((await trivet('token', 'list')).stdout).toMatch(
+      /^staff .* 2 keys, 1.0 KiB; shares 1 keys, 1.0 KiB$/m,
+    )
+    await firm.rotateToken('staff', { overlap: '1h', ttl: '1d' })
+    await trivet('token', 'update', 'firm', '--quota', 'none')
+    await write(staff, 'g/b')
+    await expect(write(staff, 'g/c')).rejects.toThrow('quota of 2 keys')
+    expect(
+      (await admin.audit({ action: 'token-update', limit: 2 })).entries.map(({ details }) => details),
+    ).toEqual([
+      { name: 'firm', quota: 'none' },
+      { name: 'firm', quota: '1 keys and 1024 bytes' },
+    ])
+    await admin.updateToken('firm', { stores: ['past'], mint: true, quota })
+    await expect(write(clientOf((await logIn('firm', 'firm:ann', 'past')).secret), 'g/c')).rejects.toThrow(
+      'shares with its minter',
+    )
+  })
+
+  it("is refused if it exceeds the minter's, or if the token cannot have one", async () => {
+    const boss = await mint(admin, 'boss', ['default'], { quota })
+    const deputy = await mint(boss, 'deputy', ['default'])
+    const five = ['a', 'b', 'c', 'd', 'e']
+    for (const [call, message] of [
+      [
+        () => mint(boss, 'big', ['default'], { quota: { ...quota, maxKeys: 3 } }),
+        'larger quota than its minter',
+      ],
+      [
+        () => mint(deputy, 'big', ['default'], { quota: { ...quota, maxBytes: 1025 } }),
+        'larger quota than its minter',
+      ],
+      [() => boss.updateToken('deputy', { quota: { ...quota, maxKeys: 3 } }), 'larger quota than its minter'],
+      [() => boss.updateToken('boss', { quota: null }), 'has not minted boss'],
+      [() => mint(admin, 'big', five, { quota }), 'at most 4 grants that may write'],
+      [() => mint(admin, 'big', ['default'], { quota: { ...quota, maxKeys: 50_001 } }), 'from 1 to 50000'],
+      [() => mint(admin, 'big', ['default'], { quota: { maxKeys: 1 } }), 'quota.maxBytes'],
+      [() => admin.mintToken({ name: 'big', admin: true, quota }), 'quota requires stores'],
+      [() => admin.updateToken('admin', { quota }), 'takes no quota'],
+    ] as const)
+      await expect(call()).rejects.toThrow(message)
   })
 })
 

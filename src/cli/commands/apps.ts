@@ -7,7 +7,13 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
 import { confirmHistoryLoss, confirmRemoval, type ErasureFlags } from './erasure.ts'
-import { parseUserQuota, settingChangesOf, tableWithSettings, withSettingFlags } from './settings.ts'
+import {
+  parseQuotaOrNone,
+  quotaText,
+  settingChangesOf,
+  tableWithSettings,
+  withSettingFlags,
+} from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
@@ -32,14 +38,14 @@ export function addAppCommands(program: Command): void {
         id,
         keys,
         bytesText(bytes),
-        ...(hasUserQuotas ? [quota && `${quota.maxKeys} keys, ${bytesText(quota.maxBytes)}`] : []),
+        ...(hasUserQuotas ? [quota && quotaText(quota)] : []),
       ])
       print(options, body, text)
     })
 
   withSettingFlags(withConnectionFlags(appCommand.command('update')), { isUpdate: true })
     .argument('<id>', 'app to update')
-    .option('--user-quota <keys,size>', 'quota of each user and bot, such as 1000,1MiB', parseUserQuota)
+    .option('--user-quota <keys,size>', 'quota of each user and bot, such as 1000,1MiB', parseQuotaOrNone)
     .summary('change the settings of an app')
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('app update com.example.todo --max-bytes 100MiB'))

@@ -3,6 +3,7 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
+import type { TokenQuota } from '../../sdk/rest/administration.ts'
 import type { AppChanges } from '../../sdk/rest/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
 import { durationArgument, formatTable } from '../client/command.ts'
@@ -71,9 +72,16 @@ export function parseCount(text: string): number {
   throw new InvalidArgumentError('Must be a positive integer.')
 }
 
-/** Parses the value of `--user-quota`. */
-export function parseUserQuota(text: string): AppChanges['userQuota'] | 'none' {
-  if (text === 'none') return text
+export function quotaText({ maxKeys, maxBytes }: TokenQuota): string {
+  return `${maxKeys} keys, ${bytesText(maxBytes)}`
+}
+
+export function parseQuotaOrNone(text: string): TokenQuota | 'none' {
+  return text === 'none' ? text : parseQuota(text)
+}
+
+/** Parses the quota of a token or a user, such as `1000,1MiB`. */
+export function parseQuota(text: string): TokenQuota {
   const [, keys, size] = /^(\d+),([^,]+)$/.exec(text) ?? []
   if (keys === undefined || size === undefined)
     throw new InvalidArgumentError('Must be a number of keys and a size, such as 1000,1MiB.')

@@ -10,7 +10,8 @@ import { keyLabel } from '../key-label.ts'
  */
 const sentenceTemplates: Readonly<Record<string, string>> = {
   'token-create': 'Created the [{type} ]token {name}[ with the grants {grants}][, valid for {ttl}]',
-  'token-update': 'Changed the token {name}[ to the grants {grants}][, valid for {ttl}]',
+  'token-update':
+    'Changed the token {name}[ to the grants {grants}][, removing the grants {removed}][, adding the grants {added}][, valid for {ttl}]',
   'token-revoke': 'Revoked the token {name}',
   'token-rotate': 'Rotated the token {name}[ with an overlap of {overlap}][, valid for {ttl}]',
   'store-create': 'Created the store {store}',

@@ -10,6 +10,7 @@ import { grantLabel } from '../key-label.ts'
 import { isSameRoot, type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { issueSecret } from './new-secrets.tsx'
+import { QuotaFields, quotaDraftOf, tokenQuotaOf } from './quota-fields.tsx'
 
 type TokenKind = 'service' | 'monitor' | 'backup' | 'admin'
 
@@ -32,7 +33,9 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
   const [prefix, setPrefix] = useState('')
   const [mayWrite, setMayWrite] = useState(true)
   const [ttl, setTtl] = useState('90d')
+  const [quotaDraft, setQuotaDraft] = useState(quotaDraftOf())
   const root = chosenRoot ?? roots[0]
+  const takesQuota = kind === 'service' && mayWrite && root?.mayWrite !== false
   const buildPrincipal = (): NewPrincipal => {
     if (kind === 'admin') return { admin: true }
     if (kind === 'monitor') return { monitor: true }
@@ -49,7 +52,14 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
       submitLabel="Create"
       onSubmit={() =>
         issueSecret(session, name, async (secret) => {
-          await client.mintToken({ name, secret, ttl: ttl === '' ? undefined : ttl, ...buildPrincipal() })
+          const quota = takesQuota ? tokenQuotaOf(quotaDraft) : undefined
+          await client.mintToken({
+            name,
+            secret,
+            quota,
+            ttl: ttl === '' ? undefined : ttl,
+            ...buildPrincipal(),
+          })
           return { secret }
         })
       }
@@ -87,6 +97,7 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
           </label>
         </>
       )}
+      {takesQuota && <QuotaFields draft={quotaDraft} setDraft={setQuotaDraft} needsBoth />}
       <DurationField label="Valid for" value={ttl} setValue={setTtl} emptyValueHint="no limit" />
       <Failure reason={failure} />
     </Confirmation>

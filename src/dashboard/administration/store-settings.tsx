@@ -8,6 +8,7 @@ import { Confirmation } from '../confirmation.tsx'
 import { requireUnchanged } from '../dialog.tsx'
 import { DurationField, Field } from '../field.tsx'
 import { useSession } from '../session.ts'
+import { QuotaFields, sizeValidation } from './quota-fields.tsx'
 
 /** The text of each settings field. An empty text turns the setting off. */
 type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
@@ -40,11 +41,6 @@ function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsD
   }
 }
 
-const sizeValidation = {
-  pattern: '\\d+ ?([KMGT]iB)?',
-  title: 'Bytes, or a whole number with KiB, MiB, GiB or TiB',
-}
-
 function SettingsFields({
   draft,
   setDraft,
@@ -66,19 +62,7 @@ function SettingsFields({
         {...sizeValidation}
         placeholder="2GiB"
       />
-      <Field
-        label="Max keys"
-        {...fieldPropsOf('maxKeys')}
-        pattern="\d+"
-        title="A whole number"
-        placeholder="no limit"
-      />
-      <Field
-        label="Max size"
-        {...fieldPropsOf('maxBytes')}
-        {...sizeValidation}
-        placeholder="no limit; or 500MiB, 10GiB"
-      />
+      <QuotaFields draft={draft} setDraft={setDraft} />
     </>
   )
 }

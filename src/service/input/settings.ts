@@ -51,12 +51,16 @@ export function parseChanges(request: AppPatch): SettingChanges {
 /** Like `parseChanges`, for an app. */
 export function parseAppChanges({ userQuota, ...request }: AppPatch): AppChanges {
   if (userQuota === undefined) return parseChanges(request)
-  if (userQuota !== null && !isUserQuota(userQuota))
-    throw invalid(
-      'userQuota',
-      `userQuota must have maxKeys from 1 to ${maxUserQuota.maxKeys}, and maxBytes from 1 to ${maxUserQuota.maxBytes}`,
-    )
-  return { ...parseSettings(request), userQuota: userQuota && pickQuota(userQuota) }
+  return { ...parseSettings(request), userQuota: userQuota && parseUserQuota('userQuota', userQuota) }
+}
+
+/** Throws `invalid-request` with this field if a limit of the quota is missing or out of range. */
+export function parseUserQuota(field: string, quota: unknown): UserQuota {
+  if (isUserQuota(quota)) return pickQuota(quota)
+  throw invalid(
+    field,
+    `${field} must have maxKeys from 1 to ${maxUserQuota.maxKeys}, and maxBytes from 1 to ${maxUserQuota.maxBytes}`,
+  )
 }
 
 export function describeSettings({

@@ -11,13 +11,14 @@ import {
   type RawAuditDetails,
   toAuditDetails,
 } from '../model/audit.ts'
-import type { CommandOf, Ttl } from '../model/commands.ts'
+import type { CommandOf, TokenUpdate, Ttl } from '../model/commands.ts'
 import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { countOfType, listedPrefixesOf, type WriteSetCommand } from '../model/scripts.ts'
 import type { AppChanges } from '../model/stores.ts'
-import type { Principal, Token } from '../model/tokens.ts'
+import type { GrantRemoval, Principal, Token } from '../model/tokens.ts'
+import type { UserQuota } from '../model/user-quota.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { HandlerContext } from './commit.ts'
 
@@ -179,7 +180,7 @@ export function settingDetailsOf({
     historyBytes,
     maxBytes,
     maxKeys,
-    userQuota: userQuota && `${userQuota.maxKeys} keys and ${userQuota.maxBytes} bytes`,
+    userQuota: quotaDetailOf(userQuota),
   }
   return Object.fromEntries(
     Object.entries(settings).map(([name, value]) => [name, value === null ? 'none' : value]),
@@ -190,14 +191,34 @@ export function ttlDetailOf(ttl: Ttl | undefined): string | undefined {
   return typeof ttl === 'number' ? formatDuration(ttl) : ttl
 }
 
+export function quotaDetailOf(quota: UserQuota | null | undefined): string | undefined {
+  return quota === null ? 'none' : quota && `${quota.maxKeys} keys and ${quota.maxBytes} bytes`
+}
+
+export function tokenUpdateDetailsOf(update: TokenUpdate): RawAuditDetails {
+  const { principal, addStores = [], removeStores = [], mint, ttl, quota } = update
+  return {
+    ...(principal && permissionDetailsOf(principal)),
+    added: grantsDetailOf(addStores),
+    removed: grantsDetailOf(removeStores),
+    ...(mint !== undefined && { mint }),
+    ttl: ttlDetailOf(ttl),
+    quota: quotaDetailOf(quota),
+  }
+}
+
+function grantsDetailOf(grants: readonly GrantRemoval[]): string | undefined {
+  const texts = grants.map(
+    ({ store, access = 'any', prefix }) => `${store}:${access}${prefix ? `:${prefix}` : ''}`,
+  )
+  return texts.join(',') || undefined
+}
+
 export function permissionDetailsOf(principal: Principal): RawAuditDetails {
   if (principal.type !== 'component') return { type: principal.type, ...holderDetailsOf(principal) }
-  const grants = principal.grants.map(
-    ({ store, access, prefix }) => `${store}:${access}${prefix ? `:${prefix}` : ''}`,
-  )
   return {
     type: principal.backup ? 'backup' : 'component',
-    grants: grants.join(',') || undefined,
+    grants: grantsDetailOf(principal.grants),
     mint: principal.mint,
   }
 }

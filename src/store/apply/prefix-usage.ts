@@ -6,18 +6,37 @@
 
 import assert from 'node:assert/strict'
 import type { Row } from '../engine/overlay.ts'
+import { writeGrantsOf } from '../model/grants.ts'
+import { teamOf } from '../model/identity.ts'
 import { namespaceOf, selfStoreName } from '../model/namespaces.ts'
+import type { Outcome } from '../model/outcomes.ts'
 import type { Token } from '../model/tokens.ts'
-import type { UserQuota } from '../model/user-quota.ts'
+import { maxGrantsWithQuota, maxMintersUnderQuota, type UserQuota } from '../model/user-quota.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordRangeWithPrefix, storeNumberOfRecord } from '../rows/row-keys.ts'
 import type { Digest } from '../rows/rows.ts'
+import { countWriteGrants, hasQuota, mintersWithQuota } from '../tables/minter-quotas.ts'
 import type { StoreTable } from '../tables/stores.ts'
+import type { TokenTable } from '../tables/tokens.ts'
 import type { PrefixUsage, SavedUsage } from './saved-usage.ts'
 
 /** A prefix under which a token may write, up to `quota`. The names of its rows begin with `name`. */
-export type LimitedPrefix = { readonly store: number; readonly name: string; readonly quota: UserQuota }
+export type LimitedPrefix = {
+  readonly store: number
+  readonly name: string
+  readonly quota: UserQuota
+  /** Whether the quota is the writer's own, or that of one of its minters. */
+  readonly owner: 'user' | 'minter'
+}
+
+/**
+ * The prefixes whose quotas bind a token. If finding or counting them would be too much work, this is the refusal
+ * that every growth gets instead, because the token would otherwise evade a quota.
+ */
+export type LimitedPrefixes = readonly LimitedPrefix[] | Extract<Outcome, { type: 'refused' }>
+
+const quotaRefusal = { type: 'refused', code: 'quota-exceeded' } as const
 
 /** The records that a range delete removes. Their names are sorted. */
 type DeletedRows = { readonly rowNames: readonly string[]; readonly bytes: number }
@@ -26,29 +45,46 @@ type RangeCounter = (bounds: RecordRange, maxKeys: number) => Promise<PrefixUsag
 
 const bytesPerEntry = 260
 
-/** Returns the prefixes to which the quota of a token applies, or undefined if it has no quota. */
+/** Returns the prefixes to which the quotas of a token and its minters apply, or undefined without a quota. */
 export function limitedPrefixesOf(
-  { principal, quota }: Token,
-  stores: StoreTable,
-): readonly LimitedPrefix[] | undefined {
+  token: Token,
+  { stores, tokens }: { readonly stores: StoreTable; readonly tokens: TokenTable },
+): LimitedPrefixes | undefined {
+  const { principal } = token
   if (principal.type === 'app') {
     const namespace = namespaceOf(principal, selfStoreName)
     const store = stores.byNamespace(namespace)
     if (store?.definition.userQuota === undefined || typeof namespace === 'string') return undefined
-    return [limitedPrefix(store.number, namespace.prefix, store.definition.userQuota)]
+    return [limitedPrefix(store.number, namespace.prefix, store.definition.userQuota, 'user')]
   }
-  if (quota === undefined || principal.type !== 'component') return undefined
+  if ((token.quota ?? token.mintedBy) === undefined) return undefined
+  const { minters, isComplete } = mintersWithQuota(token, tokens)
+  if (!isComplete && tokens.quotasByTeam.usageOf(teamOf(token)) > 0)
+    return { ...quotaRefusal, limit: maxMintersUnderQuota, field: 'minters under a quota' }
+  const holders = hasQuota(token) ? [token, ...minters] : minters
+  if (holders.length === 0) return undefined
+  const limit = maxGrantsWithQuota.withMinters
+  if (countWriteGrants(holders) > limit)
+    return { ...quotaRefusal, limit, field: 'grants with a quota of minters' }
   const prefixes: LimitedPrefix[] = []
-  for (const { store: storeName, access, prefix = '' } of principal.grants) {
-    const store = stores.byNamespace(storeName)
-    if (store !== undefined && access === 'read-write')
-      prefixes.push(limitedPrefix(store.number, Buffer.from(prefix), quota))
+  for (const holder of holders) {
+    const owner = holder === token ? 'user' : 'minter'
+    for (const { store: storeName, prefix = '' } of writeGrantsOf(holder.principal)) {
+      const store = stores.byNamespace(storeName)
+      if (store !== undefined)
+        prefixes.push(limitedPrefix(store.number, Buffer.from(prefix), holder.quota, owner))
+    }
   }
   return prefixes
 }
 
-function limitedPrefix(store: number, prefix: Uint8Array, quota: UserQuota): LimitedPrefix {
-  return { store, name: rowName(recordKey(store, prefix)), quota }
+function limitedPrefix(
+  store: number,
+  prefix: Uint8Array,
+  quota: UserQuota,
+  owner: LimitedPrefix['owner'],
+): LimitedPrefix {
+  return { store, name: rowName(recordKey(store, prefix)), quota, owner }
 }
 
 export function areAllUnderPrefix({ rowNames }: DeletedRows, prefix: string): boolean {

@@ -13,12 +13,13 @@ import type {
   TransactionCondition,
 } from '../model/commands.ts'
 import { featureVersions, supports } from '../model/features.ts'
+import { maxGrantsOfToken } from '../model/grant-changes.ts'
 import type { KeyOwner } from '../model/history.ts'
 import { isName } from '../model/names.ts'
 import { definitionOf, operations } from '../model/operations.ts'
 import type { SettingChanges } from '../model/settings.ts'
 import type { AppChanges, StoreDefinition } from '../model/stores.ts'
-import type { Grant, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
+import type { Grant, GrantRemoval, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
 import { maxStoreNumber } from '../rows/row-keys.ts'
 import {
@@ -200,24 +201,43 @@ export const userQuotaShape = withCheck(
   "A user's quota must be within its bounds",
 )
 
+/** The change of a quota: null removes it, and false leaves it unchanged. */
+export const quotaChangeShape = withSpecialValue(
+  withSpecialValue(userQuotaShape, null, null),
+  undefined,
+  false,
+)
+
 export const appChangesShape = tuple<AppChanges>({
   ...settingChangesLayout,
-  userQuota: sinceFeature(
-    'userQuotas',
-    withSpecialValue(withSpecialValue(userQuotaShape, null, null), undefined, false),
-  ),
+  userQuota: sinceFeature('userQuotas', quotaChangeShape),
 })
 
+const accessShape = enumShape({ read: 1, 'read-write': 2 }, 'access must be read or read-write')
+
 export const grants = listOf(
-  tuple<Grant>(
-    {
-      store: text,
-      access: enumShape({ read: 1, 'read-write': 2 }, 'access must be read or read-write'),
-      prefix: optional(text),
-    },
-    anyLength,
-  ),
+  tuple<Grant>({ store: text, access: accessShape, prefix: optional(text) }, anyLength),
 )
+
+/** Apply compares each changed grant with each grant of the token, so the length of the list bounds its work. */
+function changedGrantsShape<Item>(list: Shape<readonly Item[]>) {
+  const message = `An update must add or remove at most ${maxGrantsOfToken} grants`
+  return sinceFeature(
+    'grantChanges',
+    optional(withCheck(list, ({ length }) => length <= maxGrantsOfToken, message)),
+  )
+}
+
+export const grantChangesLayout = {
+  addStores: changedGrantsShape(grants),
+  removeStores: changedGrantsShape(
+    listOf(tuple<GrantRemoval>({ store: text, access: optional(accessShape), prefix: optional(text) })),
+  ),
+  mint: sinceFeature(
+    'grantChanges',
+    optional(checkedShape((field) => typeof field === 'boolean', 'mint must be a boolean')),
+  ),
+}
 
 export const principal = variants<Principal>(
   {
@@ -255,6 +275,7 @@ export const tokenDefinitionShape = tuple<TokenDefinition>({
   hash: text,
   principal,
   ttl: optional(count),
+  quota: sinceFeature('tokenQuotas', optional(userQuotaShape)),
 })
 
 /** The new TTL of a token. In the encoding, null keeps the token's expiry, and false removes it. */

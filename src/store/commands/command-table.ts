@@ -9,6 +9,7 @@ import { minVersionForAction } from '../model/audit.ts'
 import { maxExpiredLogins } from '../model/bounds.ts'
 import type { Command, CommandOf, ExpiredItems, KeyCommand, RequestId } from '../model/commands.ts'
 import { commandVersion, featureVersions, supports } from '../model/features.ts'
+import { hasGrantChanges } from '../model/grant-changes.ts'
 import { isBackupPrincipal } from '../model/grants.ts'
 import { isLeaseId } from '../model/leases.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
@@ -193,8 +194,10 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   mintToken: {
     typeCode: 10,
     ...adminCommandVersions,
-    requiredVersion: ({ minted }) =>
-      isBackupPrincipal(minted.principal) ? featureVersions.backupTokens : baseline,
+    requiredVersion: ({ minted }) => {
+      if (minted.quota !== undefined) return featureVersions.tokenQuotas
+      return isBackupPrincipal(minted.principal) ? featureVersions.backupTokens : baseline
+    },
     shape: shapeOfRetryableCommand({ minted: flattened(parts.tokenDefinitionShape) }),
     canGrowState: always,
     ...fetchedAsLastOfGroup,
@@ -222,10 +225,17 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   updateToken: {
     typeCode: 31,
     firstVersion: tokenSecrets,
+    requiredVersion: (update) =>
+      Math.max(
+        hasGrantChanges(update) ? featureVersions.grantChanges : tokenSecrets,
+        update.quota === undefined ? tokenSecrets : featureVersions.tokenQuotas,
+      ),
     shape: shapeOfRetryableCommand({
       name: text,
       principal: optional(parts.principal),
       ttl: parts.tokenTtlShape,
+      ...parts.grantChangesLayout,
+      quota: sinceFeature('tokenQuotas', parts.quotaChangeShape),
     }),
     // The command may make a token's row larger, but is still accepted on a full disk. An operator must
     // always be able to remove a grant, or to extend a token that is about to expire.

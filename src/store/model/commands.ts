@@ -8,7 +8,8 @@ import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } fro
 import type { SettingChanges } from './settings.ts'
 import type { AppChanges, StoreDefinition } from './stores.ts'
 import type { WallTime } from './times.ts'
-import type { Login, Principal, TokenDefinition } from './tokens.ts'
+import type { GrantChanges, Login, Principal, TokenDefinition } from './tokens.ts'
+import type { UserQuota } from './user-quota.ts'
 
 /**
  * A record's TTL in milliseconds, counted from the log time of its entry. If a write has no TTL, the store's
@@ -135,13 +136,7 @@ export type AdminCommand = ClientCommandFields &
         readonly overlap: number
         readonly ttl?: Ttl
       }
-    /** Changes the grants or the TTL of a token. An omitted field keeps its value. */
-    | {
-        readonly type: 'updateToken'
-        readonly name: string
-        readonly principal?: Principal
-        readonly ttl?: Ttl
-      }
+    | ({ readonly type: 'updateToken'; readonly name: string } & TokenUpdate)
     /**
      * Logs a subject (an external identity) in: adds the secret with this hash to the subject's token, and
      * creates that token if it is missing. The node sends the command with the minting token that the login
@@ -162,6 +157,15 @@ type RangeLimitField = {
    * the node that received the request, and travels in the command because nodes may differ in it.
    */
   readonly maxKeys?: number
+}
+
+/** The changes to an existing token. An omitted field keeps its value. */
+export type TokenUpdate = GrantChanges & {
+  /** Replaces all permissions, before any `GrantChanges` apply. */
+  readonly principal?: Principal
+  readonly ttl?: Ttl
+  /** null removes the quota. */
+  readonly quota?: UserQuota | null
 }
 
 /** The writes that a client may retry, because they can carry a request id. */

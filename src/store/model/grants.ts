@@ -4,7 +4,7 @@
 import type { Operation } from './commands.ts'
 import { selfStoreName } from './namespaces.ts'
 import { accessOf } from './operations.ts'
-import type { Grant, Principal } from './tokens.ts'
+import type { Grant, Principal, ServicePrincipal } from './tokens.ts'
 
 /**
  * The store or key to access. `within` is the key, or the prefix of a range; undefined for the store as a
@@ -128,6 +128,18 @@ function intersectPrefixes(left: readonly string[], right: readonly string[]): r
  */
 export function grantedPrefixes(principal: Principal, { store, access }: AccessTarget): readonly string[] {
   return principal.type === 'component' ? (grantIndexOf(principal.grants)[access].get(store) ?? []) : []
+}
+
+/** Returns the grants of a service token that may write. The list is empty for other principals. */
+export function writeGrantsOf(principal: Principal): readonly Grant[] {
+  return principal.type === 'component'
+    ? principal.grants.filter(({ access }) => access === 'read-write')
+    : []
+}
+
+/** Whether a principal is that of a service token, which has grants. */
+export function isServicePrincipal(principal: Principal): principal is ServicePrincipal {
+  return principal.type === 'component' && principal.backup !== true
 }
 
 /** Whether there is any key that the principal may write. */

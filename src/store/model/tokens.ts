@@ -11,6 +11,19 @@ export type Grant = {
   readonly prefix?: string
 }
 
+/**
+ * Selects grants to remove. With `access`, it selects exactly that grant. Without `access`, it selects every
+ * grant on the store whose prefix begins with `prefix`.
+ */
+export type GrantRemoval = Omit<Grant, 'access'> & { readonly access?: Grant['access'] }
+
+/** Changes to a service token that leave its other permissions as they are (`grant-changes.ts`). */
+export type GrantChanges = {
+  readonly addStores?: readonly Grant[]
+  readonly removeStores?: readonly GrantRemoval[]
+  readonly mint?: boolean
+}
+
 export type Principal =
   | { readonly type: 'admin' }
   | { readonly type: 'monitor' }
@@ -30,6 +43,8 @@ export type Principal =
    * keys of that user or bot.
    */
   | { readonly type: 'app'; readonly app: string; readonly holder: TokenHolder }
+
+export type ServicePrincipal = Extract<Principal, { type: 'component' }>
 
 /** The user or bot whose keys an app's token opens. */
 export type TokenHolder = { readonly type: 'user' | 'bot'; readonly id: string }
@@ -66,8 +81,16 @@ export type Token = TokenExpiry & {
    * (`subject-share.ts`). The last login sets it. Without a share, only the team's limits apply.
    */
   readonly share?: number
-  /** For a token from a login: the quota of each prefix that it may write. The last login sets it. */
+  /**
+   * For a service token: the quota of each prefix that it may write. It also binds the tokens that this token
+   * has minted. For a token from a login, the last login sets it.
+   */
   readonly quota?: UserQuota
+  /**
+   * The lowest limits among the quotas of the token's minters. No row stores it: the catalog adds it for
+   * readers (`minter-quotas.ts`).
+   */
+  readonly minterQuota?: UserQuota
 }
 
 export type ExpiringSecret = FiniteExpiry & { readonly hash: string }
@@ -94,6 +117,7 @@ export type TokenDefinition = {
    * with its minter, or never if an admin creates it.
    */
   readonly ttl?: number
+  readonly quota?: UserQuota
 }
 
 /** The token and secret that a verified subject gets from a login. */

@@ -1,4 +1,5 @@
-// The quota of one user: a subject of a login rule, or a user or bot of an app (`safety.md`, rule 33).
+// The quota of one user: a service token, a subject of a login rule, or a user or bot of an app (`safety.md`,
+// rule 33).
 
 import { settingMaximums } from './settings.ts'
 
@@ -11,6 +12,15 @@ export type UserQuota = { readonly maxKeys: number; readonly maxBytes: number }
  */
 export const maxUserQuota: UserQuota = { maxKeys: 50_000, maxBytes: settingMaximums.maxBytes }
 
+/**
+ * The most grants that may write, for one token with a quota, and for a token and its minters with quotas
+ * together. Apply counts the keys under each such grant, so these numbers bound its work. They decide outcomes.
+ */
+export const maxGrantsWithQuota = { ofToken: 4, withMinters: 12 } as const
+
+/** The longest chain of minters in which apply looks for quotas. This number decides outcomes. */
+export const maxMintersUnderQuota = 16
+
 export function isUserQuota(value: unknown): value is UserQuota {
   if (typeof value !== 'object' || value === null) return false
   return Object.entries(maxUserQuota).every(([name, max]) => {
@@ -21,6 +31,10 @@ export function isUserQuota(value: unknown): value is UserQuota {
 
 export function isSameQuota(one: UserQuota | undefined, other: UserQuota | undefined): boolean {
   return one?.maxKeys === other?.maxKeys && one?.maxBytes === other?.maxBytes
+}
+
+export function exceedsQuota(quota: UserQuota, bound: UserQuota): boolean {
+  return quota.maxKeys > bound.maxKeys || quota.maxBytes > bound.maxBytes
 }
 
 /** Copies a quota without other fields and in a fixed order, so that equal quotas have the same JSON. */

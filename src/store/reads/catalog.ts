@@ -12,6 +12,7 @@ import type { AppStatus, StoreStatus } from '../model/stores.ts'
 import type { LogTime } from '../model/times.ts'
 import type { Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
+import { withMinterQuota } from '../tables/minter-quotas.ts'
 import { NearLimits } from '../tables/near-limits.ts'
 import type { SessionUsage } from '../tables/sessions.ts'
 import { statusOf } from '../tables/stores.ts'
@@ -47,7 +48,8 @@ export class Catalog {
   }
 
   token(hash: string): Token | undefined {
-    return this.#appliedState.tokenOf(hash)
+    const token = this.#appliedState.tokenOf(hash)
+    return token && withMinterQuota(token, this.#appliedState.tokens)
   }
 
   hashOfToken(name: string): string | undefined {
@@ -64,7 +66,8 @@ export class Catalog {
   }
 
   tokens(page?: TokenPage): readonly Token[] {
-    return this.#appliedState.tokens.list(this.#appliedState.expiryCutoff, page)
+    const { tokens, expiryCutoff } = this.#appliedState
+    return tokens.list(expiryCutoff, page).map((token) => withMinterQuota(token, tokens))
   }
 
   get listBytes(): ListBytes {

@@ -42,6 +42,12 @@ const itemsPerStep = 64
 /** One secret of a token in a backup. */
 export type BackupToken = Omit<Token, keyof TokenExpiry> & { readonly expires?: WallTime }
 
+/**
+ * The type of the principal of a service token with a quota. It differs from `component`, because releases up to
+ * 0.8.0 ignore an unknown field. They must refuse such a backup, and not restore the token without its quota.
+ */
+const typeWithQuota = 'component-with-quota'
+
 /** Everything in a backup except its keys. A backup has only wall times, because its next cluster has other log times. */
 export type BackupHeader = {
   /** The name and the id of the cluster. */
@@ -110,14 +116,16 @@ export function encodeHeader(header: BackupHeader): Buffer {
  * because the header may list 100,000 stores or tokens.
  */
 export function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
-  return Buffer.concat(yield* headerParts(header))
+  return Buffer.concat(yield* headerParts({ ...header, tokens: header.tokens.map(encodableToken) }))
 }
 
 /**
  * Encodes the header as JSON, in parts that the caller concatenates. The last two parts are the final `]` and
  * `}`. So a caller can append more items to the header's last list by inserting them before these two parts.
  */
-function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
+function* headerParts(
+  header: Omit<BackupHeader, 'tokens'> & { readonly tokens: readonly object[] },
+): Generator<void, Buffer[]> {
   const parts: Buffer[] = []
   const addPart = (text: string) => parts.push(Buffer.from(text))
   for (const [name, field] of Object.entries(header)) {
@@ -145,7 +153,7 @@ export function* encodeTokens(tokens: readonly BackupToken[], partBytes: number)
   let tokenTexts: string[] = []
   let partSize = 0
   for (const [index, token] of tokens.entries()) {
-    const text = JSON.stringify(token)
+    const text = JSON.stringify(encodableToken(token))
     tokenTexts.push(text)
     partSize += text.length
     if (partSize < partBytes && index < tokens.length - 1) continue
@@ -153,6 +161,12 @@ export function* encodeTokens(tokens: readonly BackupToken[], partBytes: number)
     tokenTexts = []
     partSize = 0
   }
+}
+
+function encodableToken(token: BackupToken): object {
+  return token.quota === undefined
+    ? token
+    : { ...token, principal: { ...token.principal, type: typeWithQuota } }
 }
 
 function sizeOfRow({ key, contentType, value }: BackupRow): number {
@@ -200,7 +214,7 @@ async function* encodeFirstLineAndHeader(
   let separator = ''
   let pendingJson = ''
   for await (const token of tokens) {
-    const json = separator + JSON.stringify(token)
+    const json = separator + JSON.stringify(encodableToken(token))
     separator = ','
     pendingJson += json
     if (pendingJson.length < chunkBytes / 16) continue
@@ -361,7 +375,7 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
 }
 
 function readToken(from: unknown): BackupToken {
-  const { name, hash, principal, expires, mintedBy, replaced } = fieldsOf(from, 'a token')
+  const { name, hash, principal, expires, mintedBy, replaced, quota } = fieldsOf(from, 'a token')
   if (!isText(name) || !isText(hash) || !/^[A-Za-z0-9_-]{43}$/.test(hash))
     throw corruptBackupError('a token is invalid')
   if (!isOptional(expires, isCount) || !isOptional(mintedBy, isText))
@@ -369,11 +383,17 @@ function readToken(from: unknown): BackupToken {
   return {
     name,
     hash,
-    principal: readPrincipal(fieldsOf(principal, 'a principal')),
+    ...readPrincipalAndQuota(fieldsOf(principal, 'a principal'), quota),
     ...(expires === undefined ? {} : { expires: asWallTime(expires) }),
     ...(mintedBy === undefined ? {} : { mintedBy }),
     ...(replaced === true ? { replaced } : {}),
   }
+}
+
+function readPrincipalAndQuota(from: JsonFields, quota: unknown): Pick<Token, 'principal' | 'quota'> {
+  if (from['type'] !== typeWithQuota) return { principal: readPrincipal(from) }
+  if (!isUserQuota(quota)) throw corruptBackupError('a quota is invalid')
+  return { principal: readPrincipal({ ...from, type: 'component' }), quota: pickQuota(quota) }
 }
 
 function readPrincipal(from: JsonFields): Principal {

@@ -75,6 +75,8 @@ export class TokenTable {
   grantBytesByTeam = new UsageCounter()
   /** How many logged-in users each team has. */
   loginsByTeam = new UsageCounter()
+  /** How many tokens with a quota each team has, apart from those of logged-in users. */
+  quotasByTeam = new UsageCounter()
   /** The rows by the hash of each of their secrets. */
   #byHash = new Map<string, TokenRow>()
   #sortedRows = new SortedSet<TokenRow>(compareTokens)
@@ -300,6 +302,7 @@ export class TokenTable {
     this.secretsByTeam = other.secretsByTeam
     this.grantBytesByTeam = other.grantBytesByTeam
     this.loginsByTeam = other.loginsByTeam
+    this.quotasByTeam = other.quotasByTeam
     this.#byHash = other.#byHash
     this.#sortedRows = other.#sortedRows
     this.#byName = other.#byName
@@ -475,6 +478,7 @@ export class TokenTable {
     this.secretsByTeam.add(team, sign * secrets)
     this.grantBytesByTeam.add(team, sign * grantBytes)
     if (row.login === true) this.loginsByTeam.add(team, sign)
+    else if (row.quota !== undefined) this.quotasByTeam.add(team, sign)
     countAdmin(this.#adminCounts, row, sign)
   }
 }

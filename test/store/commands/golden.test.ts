@@ -8,12 +8,14 @@ import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
 import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 import { logOfLeasedScript } from './golden-leases.ts'
+import { logOfTokenChanges } from './golden-tokens.ts'
 
 it.each([
   { version: 5, log: logOfVersion5, file: 'golden.txt' },
   { version: 6, log: logOfVersion6, file: 'golden-6.txt' },
   { version: 7, log: logOfVersion7, file: 'golden-7.txt' },
   { version: '7, a script on a leased key', log: logOfLeasedScript, file: 'golden-leases.txt' },
+  { version: '12, single grants and quotas of tokens', log: logOfTokenChanges, file: 'golden-tokens.txt' },
   { version: 8, log: logOfVersion8, file: 'golden-8.txt' },
   { version: 9, log: logOfVersion9, file: 'golden-9.txt' },
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },

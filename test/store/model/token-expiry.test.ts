@@ -156,6 +156,7 @@ it('a restore into a cluster with another offset keeps the wall times of keys an
         token: (hash) => catalog.token(hash),
       },
       clusterTime: async () => asWallTime(start + 2 * hour),
+      commandVersion: () => target.state.commandVersion,
       clock: realClock,
     },
   )

@@ -90,6 +90,37 @@ const ofVersion10 = fc.oneof(
   }),
 )
 
+const quota = fc.record(
+  { maxKeys: fc.constantFrom(1, 2, 3), maxBytes: fc.constantFrom(6, 100) },
+  { noNullPrototype: true },
+)
+const removals = fc.oneof(
+  grants,
+  fc.constantFrom([{ store: 'default' }], [{ store: 'default', prefix: 'a' }], [{ store: 'other' }]),
+)
+const chainName = fc.constantFrom('root', 'middle', 'leaf')
+const writer = fc.oneof(hash, root, fc.constantFrom(hashOf('middle', 0), hashOf('leaf', 0)))
+
+const ofVersion12 = fc.oneof(
+  { weight: 5, arbitrary: ofVersion10 },
+  {
+    weight: 2,
+    arbitrary: command(
+      'updateToken',
+      { name },
+      { addStores: grants, removeStores: removals, mint: fc.boolean() },
+    ),
+  },
+  { weight: 3, arbitrary: command('updateToken', { name: chainName, quota: fc.option(quota) }) },
+  command('mintToken', { minted: fc.record({ name, hash, principal, quota }) }),
+  {
+    weight: 5,
+    arbitrary: fc
+      .tuple(writer, fc.constantFrom('a/1', 'a/2', 'b/1', 'b/2'), fc.constantFrom('v', 'value'))
+      .map(([by, key, value]) => set(key, value, { token: by })),
+  },
+)
+
 const mint = (minted: string, by: string): Command => ({
   type: 'mintToken',
   token: by,
@@ -109,11 +140,13 @@ const opening: readonly Command[] = [
 export const tokenLog: fc.Arbitrary<Written> = fc
   .tuple(
     fc.array(ofVersion8, { maxLength: 4 }),
-    fc.array(fc.array(ofVersion10, { maxLength: 5, size: 'max' }), {
-      minLength: 4,
-      maxLength: 10,
-      size: 'max',
-    }),
+    fc.constantFrom(ofVersion10, ofVersion12).chain((commands) =>
+      fc.array(fc.array(commands, { maxLength: 5, size: 'max' }), {
+        minLength: 4,
+        maxLength: 10,
+        size: 'max',
+      }),
+    ),
     movingOffsets,
   )
   .map(([before, after, offsets]) =>

@@ -16,7 +16,7 @@ describe('a random log of updates, rotations and logins', () => {
           )
         await expectLogMatchesModel(written, await memory(), true)
       }),
-      { numRuns: 200 },
+      { numRuns: 400 },
     )
     expect([...seen]).toEqual(
       expect.arrayContaining([
@@ -24,6 +24,10 @@ describe('a random log of updates, rotations and logins', () => {
         'tokenUpdated',
         'access-denied grants',
         'access-denied ttl',
+        'access-denied quota',
+        'invalid-request removed grants',
+        'quota-exceeded keys of a user',
+        'quota-exceeded keys of a minter',
         'token-exists',
       ]),
     )

@@ -10,6 +10,7 @@ import { excessOf, type Refused, refuseSecret } from './limits.ts'
 import { appStore, type ModelStore, storeNamed } from './records.ts'
 import type { Model } from './state.ts'
 import { endAfter, endOf, isLater, withEnd } from './token-ends.ts'
+import { refuseTokenQuota } from './token-quotas.ts'
 import { changeToken, expireLogins, logIn } from './tokens.ts'
 
 const maxExpiryTime = 2 ** 48 - 2
@@ -64,7 +65,7 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       return done('storeDropped')
     }
     case 'mintToken': {
-      const { name, hash, principal, ttl } = command.minted
+      const { name, hash, principal, ttl, quota } = command.minted
       const minterEnd = isAdmin ? endAfter(model) : endOf(current(token.name) ?? token)
       const end = ttl === undefined ? minterEnd : endAfter(model, ttl)
       if (!isAdmin) {
@@ -79,12 +80,14 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       const hasIdentity = model.version >= 8
       if (hasIdentity && model.tokens.some((one) => one.mintedBy === name)) return refused('token-exists')
       const added: Token = {
-        ...withEnd({ name, hash, principal }, end),
+        ...withEnd({ name, hash, principal, ...(quota && { quota }) }, end),
         ...(isAdmin ? {} : { mintedBy: token.name }),
         ...(hasIdentity ? { identity: `${name}\n${model.revision + 1}` } : {}),
         ...(hasIdentity && !isAdmin ? { team: token.team ?? token.mintedBy ?? identityOf(token) } : {}),
       }
-      const limitRefusal = refuseSecret(added, principal.type === 'admin' ? 10 : 0, table)
+      const limitRefusal =
+        refuseTokenQuota(model, added, true) ??
+        refuseSecret(added, principal.type === 'admin' ? 10 : 0, table)
       if (limitRefusal !== undefined) return limitRefusal
       if (principal.type === 'app' && appStore(model, principal.app) === undefined) {
         const limit = model.limits.apps

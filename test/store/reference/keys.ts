@@ -19,6 +19,7 @@ import {
   text,
 } from './records.ts'
 import type { Model } from './state.ts'
+import { refuseOverTokenQuota } from './token-quotas.ts'
 
 export function changeKey(model: Model, command: KeyCommand, token: Token): Outcome {
   if (!mayAccess(token.principal, command.store, 'read-write', text(command.key))) {
@@ -43,7 +44,7 @@ export function changeKey(model: Model, command: KeyCommand, token: Token): Outc
   const before = copyRecords(model)
   const result = applyOperation(model, command, token, model.revision + 1)
   if (result.type === 'refused') return result
-  const exceeded = enforceQuotas(model, before)
+  const exceeded = enforceQuotas(model, token, before)
   if (exceeded !== undefined) return exceeded
   if (result.type === 'touched' && result.revision === undefined) return result
   model.revision += 1
@@ -200,15 +201,16 @@ export function applyOperation(
 }
 
 /**
- * Rolls the changes back and returns a refusal if a store or a count of leased keys has grown beyond its
+ * Rolls the changes back and returns a refusal if a token's prefix, a store or a count of leased keys has grown beyond its
  * limit.
  */
 export function enforceQuotas(
   model: Model,
+  token: Token,
   before: readonly Map<string, ModelRecord>[],
 ): Refused | undefined {
   const { lockKeys, lockBytes } = model.limits
-  let refusal: Refused | undefined
+  let refusal = refuseOverTokenQuota(model, token, before)
   for (const [at, { definition, records, excess }] of model.stores.entries()) {
     const allowance =
       model.version < 8

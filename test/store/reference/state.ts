@@ -15,6 +15,7 @@ import { endLease } from './leases.ts'
 import type { Ownership } from './limits.ts'
 import { asReadersSee, isExpired, type ModelChange, type ModelRecord, type ModelStore } from './records.ts'
 import { execute, isAlive, type ModelKey, type ModelSession, withoutItems } from './requests.ts'
+import { withMinterQuota } from './token-quotas.ts'
 
 export const longTtlMs = 10 * 60_000
 
@@ -169,9 +170,9 @@ export class Model {
     )
   }
 
-  /** Returns the tokens that have not expired. */
+  /** Returns the tokens that have not expired, as readers see them. */
   liveTokens(): readonly Token[] {
-    return this.tokens.filter((token) => !isExpired(this, token))
+    return this.tokens.filter((token) => !isExpired(this, token)).map((token) => withMinterQuota(this, token))
   }
 
   /**

@@ -2,13 +2,14 @@
 // secret, and changes all items with the same name together.
 
 import { createHash } from 'node:crypto'
-import type { CommandOf } from '../../../src/store/model/commands.ts'
+import type { CommandOf, TokenUpdate } from '../../../src/store/model/commands.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
-import type { Grant, Principal, Token } from '../../../src/store/model/tokens.ts'
+import type { Grant, GrantRemoval, Principal, Token } from '../../../src/store/model/tokens.ts'
 import { identityOf, isCoveredBy } from './access.ts'
 import { type Refused, refuseGrowth, refuseSubject } from './limits.ts'
 import type { Model } from './state.ts'
 import { type End, earlier, endAfter, endOf, isLater, shownEnd, withEnd } from './token-ends.ts'
+import { refuseTokenQuota, writeGrantsOf } from './token-quotas.ts'
 
 const neverExpires = Number.POSITIVE_INFINITY
 
@@ -55,6 +56,24 @@ function setPermissions(model: Model, name: string, principal: Principal, end: E
     setPermissions(model, minted.name, narrowed(minted.principal, principal), earlier(endOf(minted), end))
 }
 
+/** Returns the principal that an update asks for, if any, or the field of its refusal. */
+function wantedPrincipal(update: TokenUpdate, present: Principal): Principal | string | undefined {
+  if ((update.addStores ?? update.removeStores ?? update.mint) === undefined) return update.principal
+  const { principal = present, addStores = [], removeStores = [], mint = canMint(principal) } = update
+  if (principal.type !== 'component' || principal.backup) return 'changed grants'
+  const nameOf = ({ store, access, prefix = '' }: GrantRemoval) => `${store} ${access} ${prefix}`
+  const placeOf = ({ store, prefix = '' }: GrantRemoval) => `${store} ${prefix}`
+  const removes = (removal: GrantRemoval, grant: Grant) =>
+    removal.access ? nameOf(grant) === nameOf(removal) : placeOf(grant).startsWith(placeOf(removal))
+  const grants = principal.grants.filter((grant) => !removeStores.some((removal) => removes(removal, grant)))
+  for (const removal of removeStores) {
+    const keepsAccess = !removal.access && grants.some((grant) => placeOf(removal).startsWith(placeOf(grant)))
+    if (keepsAccess || !principal.grants.some((grant) => removes(removal, grant))) return 'removed grants'
+  }
+  for (const grant of addStores) if (!grants.map(nameOf).includes(nameOf(grant))) grants.push(grant)
+  return { type: 'component', grants, ...(mint && { mint }) }
+}
+
 /** Decides an update or rotation. The caller has checked that the sender may change this token. */
 export function changeToken(
   model: Model,
@@ -65,7 +84,9 @@ export function changeToken(
   const found = current(model, name)
   if (found === undefined || (found.expires ?? neverExpires) <= model.time) return refused('not-found')
   if (found.login) return refused('invalid-request')
-  const wanted = command.type === 'updateToken' ? command.principal : undefined
+  const update: TokenUpdate = command.type === 'updateToken' ? command : {}
+  const wanted = wantedPrincipal(update, found.principal)
+  if (typeof wanted === 'string') return refused('invalid-request', { field: wanted })
   if (wanted !== undefined && [wanted.type, found.principal.type].includes('app'))
     return refused('invalid-request', { field: 'grants' })
   const end = ttl === undefined ? endOf(found) : endAfter(model, ttl)
@@ -78,6 +99,13 @@ export function changeToken(
     if (ttl && isLater(end, endOf(minter))) return refused('access-denied', { field: 'ttl' })
   }
   const principal = wanted ?? found.principal
+  const { quota = principal.type === 'component' && !principal.backup ? found.quota : undefined } = update
+  const withQuota = ({ quota: _, ...one }: Token): Token => ({ ...one, ...(quota && { quota }) })
+  const changed = withQuota({ ...found, principal })
+  if (update.quota || writeGrantsOf(changed).length > writeGrantsOf(found).length) {
+    const quotaRefusal = refuseTokenQuota(model, changed, update.quota !== undefined)
+    if (quotaRefusal !== undefined) return quotaRefusal
+  }
   if (found.principal.type === 'admin') {
     const others = model.tokens.filter(
       (one) => one.principal.type === 'admin' && !one.replaced && one !== found,
@@ -95,6 +123,7 @@ export function changeToken(
       refuseGrowth(found, model.tokens, percent, tableOf(model, before)) ?? outcome,
     )
   }
+  model.tokens = model.tokens.map((one) => (one.name === name ? withQuota(one) : one))
   if (wanted !== undefined || ttl !== undefined) setPermissions(model, name, principal, end)
   if (command.type === 'updateToken')
     return finishChange({

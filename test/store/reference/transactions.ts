@@ -57,7 +57,7 @@ export function transact(
     }
     results.push(result)
   }
-  const exceeded = enforceQuotas(model, before)
+  const exceeded = enforceQuotas(model, token, before)
   if (exceeded !== undefined) return exceeded
   const writes = branch.some(({ type }) => ['set', 'delete', 'increment', 'deletePrefix'].includes(type))
   if (writes || results.some((one) => one.type === 'touched' && one.revision !== undefined))

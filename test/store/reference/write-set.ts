@@ -66,7 +66,7 @@ export function applyWriteSet(
         lease: one.expires === undefined ? keptLease(text(one.key)) : undefined,
       })
   }
-  const exceeded = enforceQuotas(model, original)
+  const exceeded = enforceQuotas(model, token, original)
   store.records = records
   if (exceeded !== undefined) return exceeded
   const lasting = (key: string) => (keptLease(key) === undefined ? 'none' : 'keep')

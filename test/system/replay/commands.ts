@@ -204,7 +204,13 @@ export class CommandSource {
           type: 'updateToken',
           ...byAnyone(),
           name: random.pick(names),
-          ...random.pick([{ principal: this.#principal() }, { ttl: 50 }]),
+          ...random.pick([
+            { principal: this.#principal() },
+            { ttl: 50 },
+            { addStores: [{ store: 'other', access: 'read' } as const], mint: true },
+            { removeStores: [{ store: 'other' }] },
+            { quota: random.pick([null, { maxKeys: 5, maxBytes: 3000 }]) },
+          ]),
         }),
       ],
       logIn: [

@@ -245,7 +245,9 @@ export class Scenarios {
         const command = await random.pick([user, others]).of(random.pick(types))
         return command.type === 'writeSet' ? { ...command, token } : command
       }
+      const ruleQuota = random.pick([null, { maxKeys: random.pick([6, 60]), maxBytes: 5000 }])
       yield [
+        { type: 'updateToken', token: admin, name: rule.name, quota: ruleQuota },
         store === 'self'
           ? { type: 'updateApp', token: admin, app: appToken.principal.app, changes: { userQuota: quota } }
           : { type: 'logIn', token: rule.hash, grants: ownGrants, ...login },

@@ -19,8 +19,10 @@ import {
   auditWriteSet,
   decideAudit,
   permissionDetailsOf,
+  quotaDetailOf,
   rangeDeleteAction,
   settingDetailsOf,
+  tokenUpdateDetailsOf,
   ttlDetailOf,
 } from '../audit.ts'
 import {
@@ -123,10 +125,15 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   },
   mintToken: {
     decide: asAdminHandler(({ minted }, state) => mintToken(minted, state)),
-    audit: ({ minted: { name, principal, ttl } }) => [
+    audit: ({ minted: { name, principal, ttl, quota } }) => [
       {
         action: 'token-create',
-        details: { name, ...permissionDetailsOf(principal), ttl: ttl && formatDuration(ttl) },
+        details: {
+          name,
+          ...permissionDetailsOf(principal),
+          ttl: ttl && formatDuration(ttl),
+          quota: quotaDetailOf(quota),
+        },
       },
     ],
   },
@@ -142,11 +149,8 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   },
   updateToken: {
     decide: asAdminHandler(updateToken),
-    audit: ({ name, principal, ttl }) => [
-      {
-        action: 'token-update',
-        details: { name, ...(principal && permissionDetailsOf(principal)), ttl: ttlDetailOf(ttl) },
-      },
+    audit: (update) => [
+      { action: 'token-update', details: { name: update.name, ...tokenUpdateDetailsOf(update) } },
     ],
   },
   // Logins are not audited, because they are routine, and would evict the other entries from the audit log.

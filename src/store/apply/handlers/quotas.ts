@@ -11,7 +11,7 @@ import { lockKeyMarker } from '../../model/names.ts'
 import type { OpenStore } from '../../tables/stores.ts'
 import { countDeltaOf, type DeletedRange, type Mutation } from '../changes.ts'
 import { type HandlerContext, quotaExceeded, type Refused } from '../commit.ts'
-import { areAllUnderPrefix, type LimitedPrefix, type PrefixUsageCache } from '../prefix-usage.ts'
+import { areAllUnderPrefix, type LimitedPrefixes, type PrefixUsageCache } from '../prefix-usage.ts'
 import type { ReadContext } from '../steps.ts'
 import { checkLeaseLimits } from './lease-limits.ts'
 
@@ -46,21 +46,28 @@ function isLeased({ after }: Mutation): boolean {
 }
 
 function checkUserQuotas(
-  prefixes: readonly LimitedPrefix[],
+  prefixes: LimitedPrefixes,
   cache: PrefixUsageCache,
   mutations: readonly Mutation[],
   ranges: readonly DeletedRange[],
 ): Refused | undefined {
+  if ('code' in prefixes) {
+    const grows = mutations.map(countDeltaOf).some(({ keys, bytes }) => keys > 0 || bytes > 0)
+    return grows ? prefixes : undefined
+  }
   for (const prefix of prefixes) {
-    const { maxKeys, maxBytes } = prefix.quota
+    const { quota, owner } = prefix
+    const { maxKeys, maxBytes } = quota
     const growth = growthUnder(prefix.name, mutations, ranges)
     if (growth.keys <= 0 && growth.bytes <= 0) continue
     const usage = cache.usageOf(prefix)
-    if (usage === undefined) return quotaExceeded('keys of a user', maxKeys)
+    if (usage === undefined) return quotaExceeded(`keys of a ${owner}`, maxKeys)
+    // A minter's usage is not named, because it includes keys that the writer may not read.
+    const namesUsage = owner === 'user'
     if (usage.keys + growth.keys > maxKeys)
-      return { ...quotaExceeded('keys of a user', maxKeys), used: usage.keys }
+      return { ...quotaExceeded(`keys of a ${owner}`, maxKeys), ...(namesUsage && { used: usage.keys }) }
     if (growth.bytes > 0 && usage.bytes + growth.bytes > maxBytes)
-      return { ...quotaExceeded('bytes of a user', maxBytes), used: usage.bytes }
+      return { ...quotaExceeded(`bytes of a ${owner}`, maxBytes), ...(namesUsage && { used: usage.bytes }) }
   }
   return undefined
 }

@@ -4,10 +4,17 @@
 import { createHash } from 'node:crypto'
 import { visitInSteps } from '../../../runtime/yielding.ts'
 import { maxTtlMs } from '../../model/bounds.ts'
-import type { CommandOf, Ttl } from '../../model/commands.ts'
+import type { CommandOf, TokenUpdate, Ttl } from '../../model/commands.ts'
 import { isExpired } from '../../model/expiry.ts'
 import { supports } from '../../model/features.ts'
-import { isWithinMinter, mayMint, narrowToMinter } from '../../model/grants.ts'
+import { hasGrantChanges, maxGrantsOfToken, withGrantChanges } from '../../model/grant-changes.ts'
+import {
+  isServicePrincipal,
+  isWithinMinter,
+  mayMint,
+  narrowToMinter,
+  writeGrantsOf,
+} from '../../model/grants.ts'
 import { newIdentity, teamOf } from '../../model/identity.ts'
 import { isDisplayName, isHolderId, isName } from '../../model/names.ts'
 import type { Outcome } from '../../model/outcomes.ts'
@@ -20,6 +27,7 @@ import {
   type TokenExpiry,
 } from '../../model/token-expiry.ts'
 import type { Login, Principal, Token, TokenDefinition, TokenRow } from '../../model/tokens.ts'
+import { hasQuota } from '../../tables/minter-quotas.ts'
 import {
   limitUsageOf,
   type TokenChanges,
@@ -29,13 +37,19 @@ import {
 import { refused } from '../commit.ts'
 import { rotateWithSeparateSecretRow } from '../legacy/rotation.ts'
 import { type AdminCommandState, type AdminDecision, isAdmin } from './admin.ts'
-import { refuseNewSecret, refuseNewSubject, refuseTokenGrowth } from './token-limits.ts'
+import {
+  refuseGrantsWithQuota,
+  refuseNewQuota,
+  refuseNewSecret,
+  refuseNewSubject,
+  refuseTokenGrowth,
+} from './token-limits.ts'
 
 const tokenHashPattern = /^[\w-]{43}$/
 
 export function mintToken(tokenDefinition: TokenDefinition, state: AdminCommandState): AdminDecision {
   const { token, stores, tokens, limits, commandVersion } = state
-  const { name, hash, principal, ttl } = tokenDefinition
+  const { name, hash, principal, ttl, quota } = tokenDefinition
   const isAllowed = isAdmin(token) || (mayMint(token.principal) && isWithinMinter(principal, token.principal))
   if (!isAllowed) return exceedsMinterRefusal('grants', state)
   const minterExpiry = isAdmin(token) ? {} : expiryOfSender(state)
@@ -47,8 +61,12 @@ export function mintToken(tokenDefinition: TokenDefinition, state: AdminCommandS
   // Minted tokens refer to their minter by name. So the name of a former minter cannot be reused while its
   // minted tokens exist, because the new token would control them.
   if (supports(commandVersion, 'identities') && tokens.hasMintedTokens(name)) return refused('token-exists')
-  const newToken = withExpiry({ name, hash, principal, ...minterIdentityAndTeamOf(name, state) }, expiry)
-  const limitRefusal = refuseNewSecret(newToken, isAdmin(newToken) ? 'admin' : 'mint', state)
+  const newToken = withExpiry(
+    { name, hash, principal, ...minterIdentityAndTeamOf(name, state), ...(quota && { quota }) },
+    expiry,
+  )
+  const limitRefusal =
+    refuseNewQuota(newToken, state) ?? refuseNewSecret(newToken, isAdmin(newToken) ? 'admin' : 'mint', state)
   if (limitRefusal !== undefined) return { outcome: limitRefusal }
   const newAppId = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
   const limit = limits.apps
@@ -197,7 +215,7 @@ export function* rotateToken(
   if (tokens.get(hash) !== undefined) return refused('token-exists')
   if (!supports(commandVersion, 'tokenSecrets'))
     return rotateWithSeparateSecretRow(existingToken, command, state)
-  return yield* changeToken({ name, ttl }, state, (token) => {
+  return yield* changeToken({ name, ...(ttl !== undefined && { ttl }) }, state, (token) => {
     const overlapEnd = earlierExpiry(expiryAfter(overlap, state), token)
     const secrets = [token, ...(token.secrets ?? [])]
       .map((secret) => ({ hash: secret.hash, ...earlierExpiry(overlapEnd, secret) }))
@@ -225,19 +243,17 @@ export function* updateToken(
   })
 }
 
-type TokenUpdate = { readonly name: string; readonly principal?: Principal; readonly ttl?: Ttl | undefined }
-
 /**
- * Changes a token's grants or expiry. The tokens that it has minted lose any grants or validity that it no
+ * Changes a token's grants, expiry or quota. The tokens that it has minted lose any grants or validity that it no
  * longer has. `finishUpdate` may also change the token's secrets, and supplies the outcome.
  */
 function* changeToken(
-  update: TokenUpdate,
+  command: TokenUpdate & { readonly name: string },
   state: AdminCommandState,
   finishUpdate: (token: TokenRow) => { readonly token: TokenRow; readonly outcome: Outcome },
 ): Generator<void, AdminDecision> {
   const { tokens, limits, time } = state
-  const existingToken = yield* tokens.mergeRows(update.name, limits.tokenSecrets)
+  const existingToken = yield* tokens.mergeRows(command.name, limits.tokenSecrets)
   // An expired token cannot be revived, although its row may still exist.
   if (
     existingToken === undefined ||
@@ -245,9 +261,11 @@ function* changeToken(
     isExpired(existingToken.token, time)
   )
     return refused('not-found')
+  const update = yield* resolveGrantChanges(command, existingToken.token)
+  if ('outcome' in update) return update
   const { principal = existingToken.token.principal, ttl } = update
   const expiry = ttl === undefined ? existingToken.token : expiryOfTtl(ttl, state)
-  const updatedToken = withExpiry({ ...existingToken.token, principal }, expiry)
+  const updatedToken = withExpiry(withQuota({ ...existingToken.token, principal }, update), expiry)
   const refusal = refuseUpdate(update, { before: existingToken.token, after: updatedToken }, state)
   if (refusal !== undefined) return refusal
   const { token, outcome } = finishUpdate(updatedToken)
@@ -297,8 +315,31 @@ function* changeToken(
     : { outcome: limitRefusal }
 }
 
+/** Returns the update with the principal that results from its added and removed grants, or a refusal. */
+function* resolveGrantChanges(
+  update: TokenUpdate,
+  token: Token,
+): Generator<void, TokenUpdate | AdminDecision> {
+  if (!hasGrantChanges(update)) return update
+  if (token.login === true) return refused('invalid-request')
+  const { principal: before = token.principal } = update
+  if (!isServicePrincipal(before)) return refused('invalid-request', { field: 'changed grants' })
+  const principal = yield* withGrantChanges(before, update)
+  if (principal === undefined) return refused('invalid-request', { field: 'removed grants' })
+  // A token may already have more grants, because restricting it to its minter can split a grant.
+  if (principal.grants.length > Math.max(maxGrantsOfToken, before.grants.length))
+    return refused('invalid-request', { limit: maxGrantsOfToken, field: 'grants of a token' })
+  return { ...update, principal }
+}
+
+/** A token keeps its quota through a change of its grants, unless it is no service token any more. */
+function withQuota({ quota: oldQuota, ...token }: TokenRow, update: TokenUpdate): TokenRow {
+  const { quota = isServicePrincipal(token.principal) ? oldQuota : undefined } = update
+  return { ...token, ...(quota && { quota }) }
+}
+
 function refuseUpdate(
-  { principal, ttl }: TokenUpdate,
+  { principal, ttl, quota }: TokenUpdate,
   { before, after }: { readonly before: TokenRow; readonly after: TokenRow },
   state: AdminCommandState,
 ): AdminDecision | undefined {
@@ -322,6 +363,13 @@ function refuseUpdate(
       return exceedsMinterRefusal('grants', state)
     if (ttl !== undefined && expiresLaterThan(after, minter)) return exceedsMinterRefusal('ttl', state)
   }
+  // A quota that stays is not compared with the minters' quotas, which may have been lowered since.
+  const addsWriteGrants = writeGrantsOf(after.principal).length > writeGrantsOf(before.principal).length
+  const quotaRefusal =
+    quota !== undefined
+      ? refuseNewQuota(after, state)
+      : addsWriteGrants && hasQuota(after) && refuseGrantsWithQuota(after, state)
+  if (quotaRefusal) return { outcome: quotaRefusal }
   const weakensAdminAccess = !isAdmin(after) || (before.expires === undefined && after.expires !== undefined)
   return weakensAdminAccess && tokens.isLastAdmin(before) ? refused('access-denied') : undefined
 }

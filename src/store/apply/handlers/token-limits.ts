@@ -1,10 +1,18 @@
-// Checks whether the token table may grow. The table has limits because every node keeps all of it in memory
-// (`docs/internals/memory.md`).
+// Checks new and changed tokens against the limits on quotas, and against those of the token table. The table
+// has limits because every node keeps all of it in memory (`docs/internals/memory.md`).
 
 import { supports } from '../../model/features.ts'
+import { isServicePrincipal, writeGrantsOf } from '../../model/grants.ts'
 import { teamOf } from '../../model/identity.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import type { Token } from '../../model/tokens.ts'
+import { exceedsQuota, maxGrantsWithQuota } from '../../model/user-quota.ts'
+import {
+  countWriteGrants,
+  hasQuota,
+  mintersWithQuota,
+  type TokenWithQuota,
+} from '../../tables/minter-quotas.ts'
 import { overloadedRefusal } from '../../tables/shares.ts'
 import { grantBytesOf } from '../../tables/tokens.ts'
 import type { AdminCommandState } from './admin.ts'
@@ -68,6 +76,30 @@ export function refuseTokenGrowth(
     scopeOverByteLimit &&
     overloadedRefusal(`bytes of grants of a ${scopeOverByteLimit}`, grantByteLimits[scopeOverByteLimit])
   )
+}
+
+/** Returns a refusal if the token may not get the quota that it has here. */
+export function refuseNewQuota(token: Token, state: AdminCommandState): Outcome | undefined {
+  if (!hasQuota(token)) return undefined
+  if (!isServicePrincipal(token.principal))
+    return { type: 'refused', code: 'invalid-request', field: 'quota' }
+  if (mintersWithQuota(token, state.tokens).minters.some(({ quota }) => exceedsQuota(token.quota, quota)))
+    return { type: 'refused', code: 'access-denied', field: 'quota' }
+  return refuseGrantsWithQuota(token, state)
+}
+
+/** Returns a refusal if apply would have to count too many prefixes for a write of this token. */
+export function refuseGrantsWithQuota(
+  token: TokenWithQuota,
+  { tokens }: AdminCommandState,
+): Outcome | undefined {
+  const { ofToken, withMinters } = maxGrantsWithQuota
+  const refusal = { type: 'refused', code: 'invalid-request' } as const
+  if (writeGrantsOf(token.principal).length > ofToken)
+    return { ...refusal, limit: ofToken, field: 'grants with a quota' }
+  return countWriteGrants([token, ...mintersWithQuota(token, tokens).minters]) > withMinters
+    ? { ...refusal, limit: withMinters, field: 'grants with a quota of minters' }
+    : undefined
 }
 
 /**

@@ -35,8 +35,69 @@ export function dialogTests(): void {
     const narrowed = [{ store: 'default', access: 'read', prefix: 'cart/eu/' }] as const
     await admin.updateToken('carts', { stores: narrowed })
     await dialogButton('Update token', page).click()
-    await page.getByText('the token has changed meanwhile').waitFor()
+    await page.getByText('lacks a grant that is to be removed').waitFor()
     expect((await admin.tokens()).find(({ name }) => name === 'carts')?.grants).toEqual(narrowed)
+  })
+
+  it('Update token sends only its edits, so a removal at the same moment stays', async () => {
+    await using admin = await client()
+    await admin.mintToken({ name: 'till', stores: ['default', 'payments'] })
+    const page = await openRoute('tokens')
+    await page.route('**/v1/tokens/till', async (route) => {
+      await admin.updateToken('till', { stores: ['default'] })
+      await route.continue()
+    })
+    await pressInRow(page, 'till', 'Update')
+    await dialogButton('Add a grant', page).click()
+    await page.getByRole('group', { name: 'Grant 3' }).getByLabel('Store').fill('prices')
+    await page.getByLabel('May create tokens').check()
+    await page.getByLabel('Max keys').fill('10')
+    await page.getByLabel('Max size').fill('1KiB')
+    await dialogButton('Update token', page).click()
+    await page.getByRole('row', { name: 'till' }).getByText('10 keys, 1.0 KiB').waitFor()
+    expect((await admin.tokens()).find(({ name }) => name === 'till')).toMatchObject({
+      principal: { mint: true },
+      grants: [{ store: 'default' }, { store: 'prices' }],
+    })
+  })
+
+  it('Update token replaces the grants if the cluster cannot change single ones yet', async () => {
+    await using admin = await client()
+    await admin.mintToken({ name: 'held', stores: ['default', 'payments'] })
+    const page = await openRoute('tokens')
+    const json = {
+      status: 400,
+      code: 'invalid-request',
+      detail: 'The upgrade has not ended',
+      field: 'addStores',
+    }
+    await page.route(
+      '**/v1/tokens/held',
+      (route) => route.fulfill({ status: 400, contentType: 'application/problem+json', json }),
+      { times: 1 },
+    )
+    await pressInRow(page, 'held', 'Update')
+    await page.getByRole('group', { name: 'Grant 2' }).getByRole('button', { name: 'Remove' }).click()
+    await dialogButton('Update token', page).click()
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    expect((await admin.tokens()).find(({ name }) => name === 'held')?.grants).toMatchObject([
+      { store: 'default' },
+    ])
+  })
+
+  it('New token creates a token with a quota', async () => {
+    await using admin = await client()
+    const page = await openRoute('tokens')
+    await page.getByRole('button', { name: 'New token' }).click()
+    await page.getByLabel('Name', { exact: true }).fill('tenant')
+    await page.getByLabel('Max keys').fill('5')
+    await page.getByLabel('Max size').fill('2KiB')
+    await dialogButton('Create', page).click()
+    await page.getByText('5 keys, 2.0 KiB').waitFor()
+    expect((await admin.tokens()).find(({ name }) => name === 'tenant')?.quota).toEqual({
+      maxKeys: 5,
+      maxBytes: 2048,
+    })
   })
 
   it('Rotate says when the old secret ends', async () => {
