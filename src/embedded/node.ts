@@ -240,12 +240,13 @@ export class Node implements AsyncDisposable {
   async createStore(store: NewStore, options: OpenStoreOptions): Promise<void> {
     const { as, signal } = checkNodeOptions(options)
     checkOptions('createStore', store)
-    const { name, maxValueBytes, ...settings } = store
+    const { name, maxValueBytes, keepGrants, ...settings } = store
     const caller = await this.#backend(as).authorizeChange({ signal })
     const { reply } = await this.#service.admin.createStore(caller, {
       name,
-      maxValueBytes,
       ...settingsRequestBody(settings),
+      maxValueBytes,
+      keepGrants,
     })
     reply.unwrap()
   }

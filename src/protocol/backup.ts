@@ -218,3 +218,12 @@ export const BackupRestored = Type.Object(
   },
   { title: 'Restored' },
 )
+
+/** The error for a backup with `droppedStores`, in a cluster whose command version cannot remember such names. */
+export function droppedStoresError(): TrivetError {
+  return new TrivetError(
+    'invalid-request',
+    'The backup has grants on dropped stores, which this cluster would let open later stores of those names: upgrade every node, end --hold-upgrade, and restore again',
+    { field: 'body' },
+  )
+}

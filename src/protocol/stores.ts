@@ -46,7 +46,11 @@ export const StoreCreated = Type.Object(
 )
 
 export const StoreUpdated = Type.Object(
-  { name: Type.String(), ...settingsFields },
+  {
+    name: Type.String(),
+    ...settingsFields,
+    maxValueBytes: Type.Optional(Type.Integer({ description: 'Only if the request has changed it' })),
+  },
   { title: 'StoreUpdated', description: 'The settings after the change' },
 )
 

@@ -136,7 +136,7 @@ export class History extends ServicePart {
     if (key !== undefined) checkKey(key, this.limits)
     checkBounds({ prefix }, this.limits)
     const subjectToken = query.by && (await this.#tokenNameOf(query.by))
-    const maxItemBytes = this.limits.keyBytes + (values ? 2 * permit.maxValueBytes : 0)
+    const maxItemBytes = this.limits.keyBytes + (values ? 2 * permit.maxStoredValueBytes : 0)
     const reservedBytes = costOf(
       Math.min(limit * maxItemBytes, historyPageBytes + maxItemBytes) + limit * itemOverheadBytes,
     )

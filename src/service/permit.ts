@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import type { StaleReadLimits, WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
+import type { KeyWrite } from '../store/model/commands.ts'
 import { type AccessTarget, isBackupPrincipal, mayMint, permits } from '../store/model/grants.ts'
 import type { HistoryPoint } from '../store/model/history.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
@@ -94,6 +95,8 @@ export function requireRole({ name, principal }: Token, role: Role): void {
   if (!has(principal)) throw new TrivetError('access-denied', `The token ${name} ${refusal}`)
 }
 
+type ValueLimits = Pick<Permit, 'maxValueBytes' | 'maxStoredValueBytes'>
+
 /**
  * An authorized call. A permit has all fields of a `Call`, so it can be authorized again. It also has the
  * deadline and abort signal, so it can be passed as `WaitOptions`.
@@ -115,9 +118,14 @@ export class Permit implements Call {
   readonly store: string
   /** The largest value that the store accepts, in bytes. */
   readonly maxValueBytes: number
+  /**
+   * The largest value that the store may contain, by which reads reserve memory. It exceeds `maxValueBytes` if
+   * this node's setting is below the cluster's limit.
+   */
+  readonly maxStoredValueBytes: number
   readonly #storeStatus: StoreStatus | undefined
 
-  constructor(call: Call, token: Token, status: StoreStatus | undefined, valueBytes: number) {
+  constructor(call: Call, token: Token, status: StoreStatus | undefined, defaults: ValueLimits) {
     this.deadline = call.deadline
     this.signal = call.signal
     this.trace = call.trace
@@ -131,7 +139,8 @@ export class Permit implements Call {
     this.at = call.at
     this.token = token
     this.store = call.target?.store ?? ''
-    this.maxValueBytes = status?.maxValueBytes ?? valueBytes
+    this.maxValueBytes = status?.maxValueBytes ?? defaults.maxValueBytes
+    this.maxStoredValueBytes = status?.maxValueBytes ?? defaults.maxStoredValueBytes
     this.#storeStatus = status
   }
 
@@ -147,7 +156,23 @@ export class Permit implements Call {
 
   /** Returns a copy of this permit that reads keys as they were at a past revision or time. */
   readingAt(at: HistoryPoint): Permit {
-    return new Permit({ ...this, at }, this.token, this.#storeStatus, this.maxValueBytes)
+    return new Permit({ ...this, at }, this.token, this.#storeStatus, this)
+  }
+
+  /**
+   * Whether a value of this size exceeds a limit that the store has set itself. An admin may have just raised
+   * that limit at another node, so the caller should check again after a read barrier.
+   */
+  exceedsLimitOfStore(valueBytes: number): boolean {
+    return valueBytes > (this.#storeStatus?.maxValueBytes ?? Number.POSITIVE_INFINITY)
+  }
+
+  /** Whether this node's copy of the grants or of the store's limit refuses the write. That copy may be outdated. */
+  seemsToRefuse(write: KeyWrite): boolean {
+    return (
+      !this.hasGrant('read-write', write.key) ||
+      this.exceedsLimitOfStore('value' in write ? write.value.length : 0)
+    )
   }
 
   /** Whether a grant covers this key or prefix of the permit's store. */

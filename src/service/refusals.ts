@@ -1,5 +1,6 @@
 // Creates the errors for refused requests, whether the service or the state machine refused them.
 
+import { joinNames } from '../protocol/diagnosis.ts'
 import {
   conditionFailed,
   type ErrorCode,
@@ -82,6 +83,29 @@ function describeAllowedAccess(principal: Principal, { store, access }: AccessTa
 
 export function noSuchStore(name: string): TrivetError {
   return new TrivetError('no-such-store', `There is no store ${name}`)
+}
+
+/** The most tokens that the refusal of a dropped store's name lists. */
+const maxListedTokens = 10
+
+/**
+ * Returns the message for a new store that the grants on a dropped store would open. It leaves out a token whose
+ * minter it lists, because that token loses its grant together with the minter.
+ */
+export function describeOldGrants(store: string, tokens: readonly Token[]): string {
+  const holders = tokens.filter(
+    ({ principal }) =>
+      principal.type === 'component' && principal.grants.some((grant) => grant.store === store),
+  )
+  const holderNames = new Set(holders.map(({ name }) => name))
+  const names = [
+    ...new Set(holders.flatMap(({ name, mintedBy = '' }) => (holderNames.has(mintedBy) ? [] : name))),
+  ]
+  const omittedCount = names.length - maxListedTokens
+  const listedNames = omittedCount > 0 ? [...names.slice(0, maxListedTokens), `${omittedCount} more`] : names
+  // The last of the tokens may have expired just now.
+  if (names.length === 0) return `A token still had a grant on the dropped store ${store}: try again`
+  return `The grants of ${joinNames(listedNames)} on the dropped store ${store} would open the new store: update or revoke those tokens, or allow that with --keep-grants (keepGrants in REST and the SDK)`
 }
 
 export function noSuchKey(index?: number): TrivetError {
@@ -207,6 +231,10 @@ export function errorForRefusal(
   }
   if (field === 'tokens of a team' || field?.startsWith('bytes of grants'))
     return errorWithMessage(`There must be at most ${limit} ${field}: revoke tokens that are not needed`)
+  if (field === 'maxValueBytes')
+    return errorWithMessage(
+      `maxValueBytes must be at least ${limit}, the store's current limit: for a lower one, copy the keys into a new store`,
+    )
   switch (code) {
     case 'unauthenticated':
       return invalidToken()

@@ -52,11 +52,11 @@ export class Writes extends ServicePart {
     initialPermit: Permit,
     write: Write<Type>,
   ): Promise<WriteReply<Type>> {
-    // If the grant seems to be missing, the token is checked again after a read barrier. This node may not
-    // have applied a new grant yet (`safety.md`, rule 20).
-    const permit = initialPermit.hasGrant('read-write', write.operation.key)
-      ? initialPermit
-      : await this.auth.reauthorizeAfterBarrier(initialPermit)
+    // Before a refusal, the write is checked again after a read barrier. This node may not have applied a new
+    // grant or a raised limit yet (`safety.md`, rule 20).
+    const permit = initialPermit.seemsToRefuse(write.operation)
+      ? await this.auth.reauthorizeAfterBarrier(initialPermit)
+      : initialPermit
     const result = await this.node.execute(this.commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].resultType, senderOf(permit, write))

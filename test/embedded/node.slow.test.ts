@@ -122,6 +122,22 @@ describe('a store of an embedded node', () => {
       await expect(node[call]({ as: 'reader' })).rejects.toMatchObject({ code: 'access-denied' })
   })
 
+  it("raises a store's limit on values, and passes keepGrants on", async () => {
+    const admin = { as: 'admin' }
+    await node.createStore({ name: 'growing', maxValueBytes: 1, keepGrants: true }, admin)
+    expect((await node.audit({ ...admin, limit: 1 })).entries).toMatchObject([
+      { details: { keepGrants: true } },
+    ])
+    const store = await node.open('growing', admin)
+    await expect(store.set('k', 'ab')).rejects.toMatchObject({ code: 'value-too-large', limit: 1 })
+    await node.updateStore('growing', { maxValueBytes: 2 }, admin)
+    await store.set('k', 'ab')
+    await expect(node.updateStore('growing', { maxValueBytes: 1 }, admin)).rejects.toMatchObject({
+      field: 'maxValueBytes',
+      limit: 2,
+    })
+  })
+
   it("refuses a write that exceeds the store's quota, and accepts the same write once an admin removes the quota", async () => {
     const admin = { as: 'admin' }
     const store = await node.open('limited', admin)

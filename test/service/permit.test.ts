@@ -33,6 +33,37 @@ test('a write is authorized from local state, and the node catches up with the l
   expect(node.barriers).toBe(1)
 })
 
+test("reads reserve memory by the cluster's current limit on values, even if the node's setting is lower", async () => {
+  const { node, authorize, auth } = await start()
+  const permit = await authorize('cart', { mode: 'read', target: carts })
+  expect(permit).toMatchObject({ maxValueBytes: 100, maxStoredValueBytes: bootstrapRecord.valueBytes })
+  await node.apply({ type: 'raiseValueLimit', valueBytes: 2 ** 23 })
+  expect(auth.maxStoredValueBytesNow(permit)).toBe(2 ** 23)
+})
+
+test("a write above the store's limit catches up with the leader first, because the limit may have risen", async () => {
+  const { node, authorize, writes, transactions } = await start()
+  const permit = await authorize('admin', { mode: 'write', target: { store: 'small', access: 'read-write' } })
+  const setOf = (bytes: number) =>
+    ({
+      type: 'set',
+      store: 'small',
+      key: Buffer.from('k'),
+      value: Buffer.alloc(bytes),
+      contentType: 'a/b',
+    }) as const
+  await node.apply({
+    type: 'updateStore',
+    token: permit.tokenHash,
+    name: 'small',
+    changes: { maxValueBytes: 11 },
+  })
+  expect((await writes.write(permit, { operation: setOf(11) })).outcome.type).toBe('set')
+  const transaction = { conditions: [], onSuccess: [], onFailure: [setOf(12)] }
+  await expect(transactions.prepare(permit, transaction, {})).rejects.toMatchObject({ limit: 11 })
+  expect(node.barriers).toBe(2)
+})
+
 test("a request that is authorized to open a store still cannot use keys or admin calls outside its token's grants", async () => {
   const { node, authorize, reads, writes, admin } = await start()
   const permit = await authorize('tenant', { mode: 'read', target: carts })

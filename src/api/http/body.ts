@@ -173,7 +173,7 @@ export function isWithoutBody(message: IncomingMessage): boolean {
 }
 
 /** Returns the body length that the headers declare, or undefined for a chunked body. */
-function declaredLength(message: AnyRequest): number | undefined {
+export function declaredLength(message: AnyRequest): number | undefined {
   if (message.headers['transfer-encoding'] !== undefined) return undefined
   return Number(message.headers['content-length'] ?? 0)
 }

@@ -13,8 +13,8 @@ type WatchStreamOptions = {
   readonly reservation: Reservation
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal | undefined
-  /** The largest value that the store accepts, in bytes. */
-  readonly maxValueBytes: number
+  /** Returns the largest value that the store may contain now, in bytes. That limit can rise during a watch. */
+  readonly maxValueBytes: () => number
 }
 
 /** A comment line of server-sent events, which clients ignore. */
@@ -64,7 +64,7 @@ export class WatchStreams {
           }
           if (firstEvent?.type !== 'reserve') return encodeEvents(eventGroup.value)
           const reservedBytes =
-            jsonCost(firstEvent.bytes) + (firstEvent.needsSpaceForValue ? maxValueBytes : 0)
+            jsonCost(firstEvent.bytes) + (firstEvent.needsSpaceForValue ? maxValueBytes() : 0)
           if (reservation.tryResize(reservedBytes)) continue
           // The stream must wait for memory, and sends keep-alive comments meanwhile. A client that hears
           // nothing assumes a dead node and restarts its watch. Under load, a watch that begins with all

@@ -53,8 +53,8 @@ export const storeRoutes = [
     body: NewStore,
     successStatus: 201,
     resultSchema: StoreCreated,
-    handler: async ({ service, getWriteCaller, body, response }) => {
-      const { store, reply } = await service.admin.createStore(getWriteCaller(), body)
+    handler: async ({ service, getWriteCaller, body, response, openReservation }) => {
+      const { store, reply } = await service.admin.createStore(getWriteCaller(), body, openReservation())
       response.recordWriteAndGetOutcome(reply)
       return store
     },
@@ -65,7 +65,7 @@ export const storeRoutes = [
     url: '/v1/stores/:store',
     rule: adminWriteRule,
     operationId: 'updateStore',
-    summary: 'Change the default ttl, history or quotas of a store',
+    summary: 'Change the default ttl, history, quotas or limit on values of a store',
     params: StoreParams,
     body: SettingsPatch,
     resultSchema: StoreUpdated,

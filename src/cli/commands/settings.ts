@@ -4,7 +4,7 @@ import { type Command, InvalidArgumentError } from 'commander'
 import type { SettingsDescription } from '../../protocol/settings.ts'
 import { parseSize } from '../../protocol/size.ts'
 import type { TokenQuota } from '../../sdk/rest/administration.ts'
-import type { AppChanges } from '../../sdk/rest/settings.ts'
+import type { AppChanges, StoreChanges } from '../../sdk/rest/settings.ts'
 import { settingNames } from '../../store/model/settings.ts'
 import { durationArgument, formatTable } from '../client/command.ts'
 import { bytesText } from '../progress-bar.ts'
@@ -30,9 +30,11 @@ export function withSettingFlags(command: Command, { isUpdate }: { readonly isUp
  * Returns the settings that the flags of an `update` command change. Ends the command with a usage error if
  * no such flag was given.
  */
-export function settingChangesOf(command: Command): AppChanges {
+export function settingChangesOf(command: Command): StoreChanges & AppChanges {
   const options = command.opts()
-  const changedSettingNames = [...settingNames, 'userQuota'].filter((name) => options[name] !== undefined)
+  const changedSettingNames = [...settingNames, 'maxValueBytes', 'userQuota'].filter(
+    (name) => options[name] !== undefined,
+  )
   if (changedSettingNames.length === 0)
     command.error('error: give at least one setting, such as --history 7d or --max-keys none', {
       exitCode: 2,

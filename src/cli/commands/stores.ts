@@ -35,6 +35,7 @@ export function addStoreCommands(program: Command): void {
   withSettingFlags(withConnectionFlags(storeCommand.command('create')), { isUpdate: false })
     .argument('<name>', 'lower-case letters, digits, and single - or _ between them')
     .option('--max-value-bytes <count>', 'maximum size of a value', parseCount)
+    .option('--keep-grants', 'let the grants on a dropped store of this name open the new store')
     .summary('create a store')
     .description('Creates an empty store.')
     .addHelpText('after', helpExample('store create sessions --ttl 1h --max-value-bytes 65536'))
@@ -46,6 +47,11 @@ export function addStoreCommands(program: Command): void {
 
   withSettingFlags(withConnectionFlags(storeCommand.command('update')), { isUpdate: true })
     .argument('<name>', 'store to update')
+    .option(
+      '--max-value-bytes <count>',
+      "raise the maximum size of a value; none follows the cluster's limit",
+      (text) => (text === 'none' ? text : parseCount(text)),
+    )
     .summary('change the settings of a store')
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('store update default --history 7d --max-bytes 10GiB'))

@@ -3,15 +3,16 @@
 import { useState } from 'preact/hooks'
 import type { SettingsDescription } from '../../protocol/settings.ts'
 import { formatSize, parseSize } from '../../protocol/size.ts'
-import type { StoreDescription, StoreSettings } from '../../sdk/index.ts'
+import { type NewStore, type StoreDescription, TrivetError } from '../../sdk/index.ts'
 import { Confirmation } from '../confirmation.tsx'
 import { requireUnchanged } from '../dialog.tsx'
 import { DurationField, Field } from '../field.tsx'
+import { Checkbox } from '../keys/history/undo-dialog.tsx'
 import { useSession } from '../session.ts'
 import { QuotaFields, sizeValidation } from './quota-fields.tsx'
 
 /** The text of each settings field. An empty text turns the setting off. */
-type SettingsDraft = Readonly<Record<keyof SettingsDescription, string>>
+type SettingsDraft = Readonly<Record<keyof SettingsDescription | 'maxValueBytes', string>>
 
 function draftOf({
   ttl = '',
@@ -19,7 +20,8 @@ function draftOf({
   historyBytes,
   maxBytes,
   maxKeys,
-}: SettingsDescription): SettingsDraft {
+  maxValueBytes,
+}: Partial<StoreDescription>): SettingsDraft {
   const sizeText = (bytes: number | undefined) => (bytes === undefined ? '' : formatSize(bytes))
   return {
     ttl,
@@ -27,10 +29,18 @@ function draftOf({
     historyBytes: sizeText(historyBytes),
     maxBytes: sizeText(maxBytes),
     maxKeys: String(maxKeys ?? ''),
+    maxValueBytes: sizeText(maxValueBytes),
   }
 }
 
-function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsDraft): StoreSettings {
+function settingsOf({
+  ttl,
+  history,
+  historyBytes,
+  maxBytes,
+  maxKeys,
+  maxValueBytes,
+}: SettingsDraft): Omit<NewStore, 'name'> {
   const parseCount = (text: string) => (text === '' ? undefined : (parseSize(text) ?? Number.NaN))
   return {
     ttl: ttl || undefined,
@@ -38,6 +48,7 @@ function settingsOf({ ttl, history, historyBytes, maxBytes, maxKeys }: SettingsD
     historyBytes: parseCount(historyBytes),
     maxBytes: parseCount(maxBytes),
     maxKeys: parseCount(maxKeys),
+    maxValueBytes: parseCount(maxValueBytes),
   }
 }
 
@@ -63,6 +74,12 @@ function SettingsFields({
         placeholder="2GiB"
       />
       <QuotaFields draft={draft} setDraft={setDraft} />
+      <Field
+        label="Max value size"
+        {...fieldPropsOf('maxValueBytes')}
+        {...sizeValidation}
+        placeholder="the cluster's limit; or 64KiB, 1MiB"
+      />
     </>
   )
 }
@@ -103,7 +120,10 @@ export function SettingsDialog({
       onSubmit={save}
     >
       <SettingsFields draft={draft} setDraft={setDraft} />
-      <p>A shorter or smaller history deletes old versions for good. A lower quota deletes nothing.</p>
+      <p>
+        A shorter or smaller history deletes old versions for good. A lower quota deletes nothing. The max
+        value size can only rise.
+      </p>
     </Confirmation>
   )
 }
@@ -112,12 +132,32 @@ export function NewStoreDialog({ close }: { readonly close: () => void }) {
   const { client } = useSession()
   const [name, setName] = useState('')
   const [draft, setDraft] = useState(draftOf({}))
+  // The choice appears only after a refusal, whose message lists the tokens, and counts only for that name.
+  const [oldGrants, setOldGrants] = useState<{ readonly name: string; readonly areKept: boolean }>()
+  const hasOldGrants = oldGrants?.name === name
+  const create = async (): Promise<void> => {
+    try {
+      await client.createStore({ name, ...settingsOf(draft), keepGrants: hasOldGrants && oldGrants.areKept })
+    } catch (error) {
+      if (error instanceof TrivetError && error.field === 'keepGrants') setOldGrants({ name, areKept: false })
+      throw error
+    }
+  }
   return (
     <Confirmation
       title="New store"
       submitLabel="Create"
       close={close}
-      onSubmit={() => client.createStore({ name, ...settingsOf(draft) })}
+      onSubmit={create}
+      belowFailure={
+        hasOldGrants && (
+          <Checkbox
+            label="Keep the grants, so that these tokens open the new store"
+            value={oldGrants.areKept}
+            setValue={(areKept) => setOldGrants({ name, areKept })}
+          />
+        )
+      }
     >
       <Field label="Name" value={name} setValue={setName} required placeholder="sessions" />
       <SettingsFields draft={draft} setDraft={setDraft} />

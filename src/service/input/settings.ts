@@ -10,12 +10,16 @@ import {
   settingMaximums,
   settingNames,
 } from '../../store/model/settings.ts'
-import type { AppChanges } from '../../store/model/stores.ts'
+import type { AppChanges, StoreChanges } from '../../store/model/stores.ts'
 import { isUserQuota, maxUserQuota, pickQuota, type UserQuota } from '../../store/model/user-quota.ts'
 import { invalid } from '../refusals.ts'
 import { parseBoundedDuration } from './expiry.ts'
 
-export type AppPatch = SettingsPatch & { readonly userQuota?: UserQuota | null | undefined }
+/** The body of an update. Stores and apps share its schema, so each must refuse the field of the other. */
+export type StoreOrAppPatch = SettingsPatch & {
+  readonly maxValueBytes?: number | null | undefined
+  readonly userQuota?: UserQuota | null | undefined
+}
 
 /**
  * Converts durations to milliseconds, and checks the bounds. Throws `invalid-request` and names the field.
@@ -36,20 +40,29 @@ export function parseSettings(request: SettingsPatch): SettingChanges {
   return changes
 }
 
-/** Like `parseSettings`, but throws if the request changes no setting. */
-export function parseChanges(request: AppPatch): SettingChanges {
+/** Like `parseSettings`, for the update of a store. Throws if the request changes nothing. */
+export function parseStoreChanges({ maxValueBytes, ...request }: StoreOrAppPatch): StoreChanges {
   if (request.userQuota !== undefined)
     throw invalid(
       'userQuota',
       'Only an app has a userQuota: for the users of a store, give their login rule a quota',
     )
+  return maxValueBytes === undefined ? parseChanges(request) : { ...parseSettings(request), maxValueBytes }
+}
+
+function parseChanges(request: SettingsPatch): SettingChanges {
   const changes = parseSettings(request)
   if (Object.keys(changes).length > 0) return changes
   throw invalid('body', `An update must have at least one of ${settingNames.join(', ')}`)
 }
 
-/** Like `parseChanges`, for an app. */
-export function parseAppChanges({ userQuota, ...request }: AppPatch): AppChanges {
+/** Like `parseStoreChanges`, for an app. */
+export function parseAppChanges({ userQuota, ...request }: StoreOrAppPatch): AppChanges {
+  if (request.maxValueBytes !== undefined)
+    throw invalid(
+      'maxValueBytes',
+      'Only a store has maxValueBytes: for apps, set mattermost.valueBytes in cluster.yml',
+    )
   if (userQuota === undefined) return parseChanges(request)
   return { ...parseSettings(request), userQuota: userQuota && parseUserQuota('userQuota', userQuota) }
 }

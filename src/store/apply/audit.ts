@@ -16,7 +16,7 @@ import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import type { Outcome } from '../model/outcomes.ts'
 import { countOfType, listedPrefixesOf, type WriteSetCommand } from '../model/scripts.ts'
-import type { AppChanges } from '../model/stores.ts'
+import type { AppChanges, StoreChanges } from '../model/stores.ts'
 import type { GrantRemoval, Principal, Token } from '../model/tokens.ts'
 import type { UserQuota } from '../model/user-quota.ts'
 import type { TokenTable } from '../tables/tokens.ts'
@@ -172,14 +172,16 @@ export function settingDetailsOf({
   historyBytes,
   maxBytes,
   maxKeys,
+  maxValueBytes,
   userQuota,
-}: AppChanges): RawAuditDetails {
+}: StoreChanges & AppChanges): RawAuditDetails {
   const settings = {
     ttl: ttl && formatDuration(ttl),
     history: history && formatDuration(history),
     historyBytes,
     maxBytes,
     maxKeys,
+    maxValueBytes,
     userQuota: quotaDetailOf(userQuota),
   }
   return Object.fromEntries(

@@ -17,8 +17,7 @@ import { maxGrantsOfToken } from '../model/grant-changes.ts'
 import type { KeyOwner } from '../model/history.ts'
 import { isName } from '../model/names.ts'
 import { definitionOf, operations } from '../model/operations.ts'
-import type { SettingChanges } from '../model/settings.ts'
-import type { AppChanges, StoreDefinition } from '../model/stores.ts'
+import type { AppChanges, StoreChanges, StoreDefinition } from '../model/stores.ts'
 import type { Grant, GrantRemoval, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
 import { maxStoreNumber } from '../rows/row-keys.ts'
@@ -193,7 +192,15 @@ const settingChangesLayout = {
   maxKeys: settingChangeShape,
 }
 
-export const settingChangesShape = tuple<SettingChanges>(settingChangesLayout)
+export const storeChangesShape = tuple<StoreChanges>({
+  ...settingChangesLayout,
+  maxValueBytes: sinceFeature('raisedValueLimit', settingChangeShape),
+})
+
+export const keepGrantsShape = sinceFeature(
+  'droppedStoreNames',
+  optional(checkedShape((field) => field === true, 'keepGrants must be true')),
+)
 
 export const userQuotaShape = withCheck(
   tuple<UserQuota>({ maxKeys: count, maxBytes: count }),

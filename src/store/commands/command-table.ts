@@ -76,7 +76,7 @@ type CommandDefinition<C> = {
    */
   needsOwnFetch(command: C): boolean
   /**
-   * Whether the command changes the stores, tokens or leases that later commands refer to. Such a change can
+   * Whether the command changes the stores, tokens, leases or limits that later commands refer to. Such a change can
    * alter which rows the later commands need. So their rows are fetched only after this command is applied.
    */
   readonly endsFetchGroup: boolean
@@ -179,8 +179,14 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   createStore: {
     typeCode: 8,
     ...adminCommandVersions,
-    requiredVersion: ({ definition }) => (hasExtendedSettings(definition) ? storeSettings : baseline),
-    shape: shapeOfRetryableCommand({ definition: flattened(parts.storeDefinitionShape) }),
+    requiredVersion: ({ definition, keepGrants }) => {
+      if (keepGrants) return featureVersions.droppedStoreNames
+      return hasExtendedSettings(definition) ? storeSettings : baseline
+    },
+    shape: shapeOfRetryableCommand({
+      definition: flattened(parts.storeDefinitionShape),
+      keepGrants: parts.keepGrantsShape,
+    }),
     canGrowState: always,
     ...fetchedAsLastOfGroup,
   },
@@ -348,7 +354,9 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
   updateStore: {
     typeCode: 19,
     firstVersion: storeSettings,
-    shape: shapeOfRetryableCommand({ name: text, changes: parts.settingChangesShape }),
+    requiredVersion: ({ changes }) =>
+      changes.maxValueBytes === undefined ? storeSettings : featureVersions.raisedValueLimit,
+    shape: shapeOfRetryableCommand({ name: text, changes: parts.storeChangesShape }),
     canGrowState: never,
     ...fetchedAsLastOfGroup,
   },
@@ -414,6 +422,13 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
     canGrowState: never,
     ...fetchedWithGroup,
     isGarbageCollection: true,
+  },
+  raiseValueLimit: {
+    typeCode: 34,
+    firstVersion: featureVersions.raisedValueLimit,
+    shape: tuple({ valueBytes: count }),
+    canGrowState: never,
+    ...fetchedAsLastOfGroup,
   },
   collectRange: {
     typeCode: 28,

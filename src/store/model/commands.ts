@@ -5,8 +5,7 @@ import type { AuditCommand } from './audit.ts'
 import type { LimitHistoryCommand, PurgeCommand, TrimCommand } from './history.ts'
 import type { LeaseAction, LeaseExpiry } from './leases.ts'
 import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } from './scripts.ts'
-import type { SettingChanges } from './settings.ts'
-import type { AppChanges, StoreDefinition } from './stores.ts'
+import type { AppChanges, StoreChanges, StoreDefinition } from './stores.ts'
 import type { WallTime } from './times.ts'
 import type { GrantChanges, Login, Principal, TokenDefinition } from './tokens.ts'
 import type { UserQuota } from './user-quota.ts'
@@ -118,9 +117,10 @@ export type Operation =
  * of them too.
  */
 export type AdminCommand = ClientCommandFields &
+  /** With `keepGrants`, the grants on a dropped store of the same name may open the new store. */
   (
-    | { readonly type: 'createStore'; readonly definition: StoreDefinition }
-    | { readonly type: 'updateStore'; readonly name: string; readonly changes: SettingChanges }
+    | { readonly type: 'createStore'; readonly definition: StoreDefinition; readonly keepGrants?: true }
+    | { readonly type: 'updateStore'; readonly name: string; readonly changes: StoreChanges }
     | { readonly type: 'updateApp'; readonly app: string; readonly changes: AppChanges }
     | { readonly type: 'dropStore'; readonly name: string }
     | { readonly type: 'mintToken'; readonly minted: TokenDefinition }
@@ -289,6 +289,8 @@ export type Command =
   | TrimCommand
   | LimitHistoryCommand
   | PurgeCommand
+  /** Raises the cluster's limit on a value. The leader proposes it without a token. The limit never falls. */
+  | { readonly type: 'raiseValueLimit'; readonly valueBytes: number }
   /**
    * Opens a session. `session` is its id: 128 random bits in base64url. The node that received the request
    * generates the id, because apply must be deterministic.

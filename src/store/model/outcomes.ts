@@ -62,6 +62,8 @@ export const refusedFields = [
   'atomicKeys',
   'historyBytes',
   'budget of histories',
+  'keepGrants',
+  'maxValueBytes',
 ] as const
 
 /** `sparedLocks` counts the keys of locks that have stayed in the range, and is absent instead of 0. */

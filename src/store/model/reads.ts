@@ -112,7 +112,7 @@ export interface StateReader {
   /** Converts between log times and wall times. While the state is lost, these are its last offsets. */
   readonly offsets: WallOffsets
   readonly clusterId: string
-  /** The limit on a value that the cluster got at its bootstrap, in bytes; infinite while there is no state. */
+  /** The cluster's limit on a value, in bytes. It never falls, but is infinite while there is no state. */
   readonly maxValueBytes: number
   /** The token with this hash (base64url SHA-256). */
   token(hash: string): Token | undefined

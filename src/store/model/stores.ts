@@ -27,6 +27,9 @@ export type StoreStatus = StoreDefinition & {
   readonly bytes: number
 }
 
+/** A change of a store's settings. With `maxValueBytes: null` the store follows the cluster's limit again. */
+export type StoreChanges = SettingChanges & { readonly maxValueBytes?: number | null }
+
 /** A change of an app's settings. Null removes a setting. */
 export type AppChanges = SettingChanges & { readonly userQuota?: UserQuota | null }
 

@@ -49,6 +49,8 @@ export const tables = {
   audit: 0x0c,
   /** revision u48 → the ranges that this revision has deleted (`tombstone.ts`). */
   tombstones: 0x0d,
+  /** name → nothing. The name belongs to a dropped store on which a token has a grant (`tables/dropped-names.ts`). */
+  droppedNames: 0x0e,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
   ...historyTables,

@@ -19,6 +19,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { type Clock, realClock } from '../../runtime/clock.ts'
 import { runToCompletion, TimeSlice } from '../../runtime/yielding.ts'
 import { RowSum } from '../engine/digest.ts'
+import { isName } from '../model/names.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { StoreDefinition } from '../model/stores.ts'
 import { asWallTime, type WallTime } from '../model/times.ts'
@@ -61,6 +62,8 @@ export type BackupHeader = {
    * `app:<id>`.
    */
   readonly stores: readonly (StoreDefinition & { readonly keys: number; readonly bytes: number })[]
+  /** The names of the dropped stores on which tokens have grants. Absent if there are none. */
+  readonly droppedStores?: readonly string[]
   readonly tokens: readonly BackupToken[]
 }
 
@@ -308,18 +311,20 @@ export function decodeHeader(bytes: Uint8Array): BackupHeader {
 }
 
 export function* decodeHeaderInSlices(bytes: Uint8Array): Generator<void, BackupHeader> {
-  const { cluster, clusterId, revision, time, stores, tokens } = yield* parseHeader(bytes)
+  const { cluster, clusterId, revision, time, stores, droppedStores, tokens } = yield* parseHeader(bytes)
   if (typeof cluster !== 'string' || typeof clusterId !== 'string' || !isCount(revision) || !isCount(time)) {
     throw corruptBackupError('its header lacks required fields')
   }
   if (!Array.isArray(stores) || !Array.isArray(tokens))
     throw corruptBackupError('its header has no stores or tokens')
+  if (!isOptional(droppedStores, Array.isArray)) throw corruptBackupError('its dropped stores are not a list')
   return {
     cluster,
     clusterId,
     revision,
     time: asWallTime(time),
     stores: yield* convertItemsInSteps(stores, readStore),
+    ...(droppedStores && { droppedStores: yield* convertItemsInSteps(droppedStores, readDroppedStore) }),
     tokens: yield* convertItemsInSteps(tokens, readToken),
   }
 }
@@ -372,6 +377,11 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
     ...pickSettings(otherSettings),
     ...(isUserQuota(userQuota) && { userQuota: pickQuota(userQuota) }),
   }
+}
+
+function readDroppedStore(name: unknown): string {
+  if (isText(name) && isName(name)) return name
+  throw corruptBackupError('a dropped store in its header is invalid')
 }
 
 function readToken(from: unknown): BackupToken {

@@ -31,6 +31,7 @@ import {
 } from '../rows/rows.ts'
 import { decodeTombstone } from '../rows/tombstone.ts'
 import { decodeAuditRecord } from '../tables/audit.ts'
+import { droppedNameRows } from '../tables/dropped-names.ts'
 import { idempotencyRows } from '../tables/idempotency.ts'
 import { originRows, outcomeRows } from '../tables/node-deduplication.ts'
 import { sessionRows } from '../tables/sessions.ts'
@@ -69,6 +70,7 @@ const decoderByTable: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Arra
   leasedKeys: decodeLeasedKey,
   audit: decodeAuditRecord,
   tombstones: decodeTombstone,
+  droppedNames: droppedNameRows.decode,
   records: checkRecord,
   historyChanges: checkHistoryRow,
   historyValues: checkHistoryValue,

@@ -6,7 +6,7 @@ import type { Row } from '../engine/overlay.ts'
 import type { Namespace } from '../model/namespaces.ts'
 import { appOf, appStorePrefix } from '../model/namespaces.ts'
 import { pickSettings, withChanges } from '../model/settings.ts'
-import type { AppChanges, AppStatus, StoreDefinition, StoreStatus } from '../model/stores.ts'
+import type { AppChanges, AppStatus, StoreChanges, StoreDefinition, StoreStatus } from '../model/stores.ts'
 import { maxStoreNumber, storeKey } from '../rows/row-keys.ts'
 import { encodeStore, type StoreRow } from '../rows/rows.ts'
 
@@ -117,7 +117,7 @@ export class StoreTable {
     this.#addToIndex(this.#newStore(definition))
   }
 
-  update(store: OpenStore, changes: AppChanges): void {
+  update(store: OpenStore, changes: StoreChanges & AppChanges): void {
     this.#markRedefined(store)
     store.definition = withChanges(store.definition, changes)
     this.#dirtyStores.add(store)

@@ -61,6 +61,8 @@ export function limitUsageOf({ principal, secrets, login }: TokenRow): TokenLimi
  */
 const bulkDeleteThresholdDivisor = 16
 
+const noStores: readonly string[] = []
+
 const noStagedChanges: ReadonlyMap<TokenRow, undefined> = new Map()
 
 /**
@@ -93,6 +95,10 @@ export class TokenTable {
   #tokensWithoutMinterByExpiry = new SortedSet<ExpiringToken>(compareExpiries)
   #byMinter = new Map<string, Set<TokenRow>>()
   #byApp = new Map<string, Set<TokenRow>>()
+  /** How many grants name each store. */
+  #grantsByStore = new UsageCounter()
+  /** The stores whose count of grants has reached 0 since the last `takeUngrantedStores`, perhaps only briefly. */
+  readonly #ungrantedStores = new Set<string>()
   /** The number of admin tokens, and the number of admin tokens that never expire. */
   #adminCounts = { all: 0, permanent: 0 }
   /**
@@ -142,6 +148,19 @@ export class TokenTable {
    */
   hasMintedTokens(name: string): boolean {
     return this.#byMinter.has(name)
+  }
+
+  /** Whether any token has a grant on this store. An expired token counts until an `expire` removes it. */
+  hasGrantOn(store: string): boolean {
+    return this.#grantsByStore.usageOf(store) > 0
+  }
+
+  /** Returns the stores that have lost their last grant since the last call, except by `replaceContentWith`. */
+  takeUngrantedStores(): readonly string[] {
+    if (this.#ungrantedStores.size === 0) return noStores
+    const stores = [...this.#ungrantedStores].filter((store) => !this.hasGrantOn(store))
+    this.#ungrantedStores.clear()
+    return stores
   }
 
   /**
@@ -311,6 +330,7 @@ export class TokenTable {
     this.#tokensWithoutMinterByExpiry = other.#tokensWithoutMinterByExpiry
     this.#byMinter = other.#byMinter
     this.#byApp = other.#byApp
+    this.#grantsByStore = other.#grantsByStore
     this.#adminCounts = other.#adminCounts
     for (const hash of this.#dirtyHashes) other.#dirtyHashes.add(hash)
     this.#dirtyHashes = other.#dirtyHashes
@@ -480,6 +500,11 @@ export class TokenTable {
     if (row.login === true) this.loginsByTeam.add(team, sign)
     else if (row.quota !== undefined) this.quotasByTeam.add(team, sign)
     countAdmin(this.#adminCounts, row, sign)
+    if (row.principal.type !== 'component') return
+    for (const { store } of row.principal.grants) {
+      this.#grantsByStore.add(store, sign)
+      if (!this.hasGrantOn(store)) this.#ungrantedStores.add(store)
+    }
   }
 }
 

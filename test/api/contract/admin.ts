@@ -72,6 +72,41 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       await as('DELETE', `/v1/stores/${name}`)
     })
 
+    test('the grants on a dropped store open a later store of its name only with keepGrants', async () => {
+      const name = uniqueName('shop')
+      await post('/v1/stores', { name })
+      const minter = await mint({ name: `${name}-minter`, stores: [name], mint: true })
+      const token = await mint({ name: `${name}-minted`, stores: [name] }, minter)
+      for (let n = 10; n < 21; n++) await mint({ name: `${name}-reader-${n}`, stores: [name] })
+      await as('DELETE', `/v1/stores/${name}`)
+      const refused = await post('/v1/stores', { name, keepGrants: false })
+      expectProblem(refused, 412, 'condition-failed', 'keepGrants')
+      expect(refused.json['detail']).toMatch(
+        /^The grants of shop-\d+-minter, .*-reader-18 and 2 more on the dropped/,
+      )
+      expectProblem(await as('GET', `/v1/stores/${name}`, { token }), 404, 'no-such-store')
+      expect((await post('/v1/stores', { name, keepGrants: true })).status).toBe(201)
+      expect((await as('GET', `/v1/stores/${name}`, { token })).status).toBe(200)
+      await as('DELETE', `/v1/stores/${name}`)
+    })
+
+    test("a store's limit on values can rise up to the cluster's, and never falls", async () => {
+      const name = uniqueName('growing')
+      const patch = (maxValueBytes: unknown, path = `/v1/stores/${name}`) =>
+        as('PATCH', path, { headers, body: JSON.stringify({ maxValueBytes }) })
+      const put = (bytes: number) => as('PUT', `/v1/stores/${name}/keys/k`, { body: 'v'.repeat(bytes) })
+      await post('/v1/stores', { name, maxValueBytes: 10 })
+      for (const invalid of [9, 0, 10.5, '11', 4_194_305])
+        expectProblem(await patch(invalid), 400, 'invalid-request', 'maxValueBytes')
+      expectProblem(await patch(11, '/v1/apps/any'), 400, 'invalid-request', 'maxValueBytes')
+      expect((await patch(11)).json).toEqual({ name, maxValueBytes: 11 })
+      expect([(await put(11)).status, (await put(12)).status]).toEqual([201, 413])
+      expect((await patch(null)).json).toEqual({ name, maxValueBytes: 4_194_304 })
+      expect((await put(12)).status).toBe(200)
+      expectProblem(await patch(4_194_303), 400, 'invalid-request', 'maxValueBytes')
+      await as('DELETE', `/v1/stores/${name}`)
+    })
+
     test('a store cannot be created twice, and the store default cannot be dropped', async () => {
       expectProblem(await post('/v1/stores', { name: 'carts' }), 409, 'store-exists')
       expectProblem(await as('DELETE', '/v1/stores/default'), 409, 'store-protected')

@@ -57,15 +57,6 @@ export function describeLeases({ as, put, expectProblem }: ContractFixture): voi
       expect((await as('GET', path)).json).toMatchObject(settings)
     })
 
-    test('a grant for a dropped store also opens a later store of that name', async () => {
-      await create()
-      const user = await mint('user', { stores: [store] })
-      expect((await as('DELETE', path)).status).toBeLessThan(300)
-      expect((await create()).status).toBe(201)
-      await put(`${path}/keys/k`, 'of the new store')
-      expect((await as('GET', `${path}/keys/k`, user)).text).toBe('of the new store')
-    })
-
     test('a store over its quota refuses only writes that grow it (rule 33)', async () => {
       await create()
       for (const key of 'abc') await put(`${path}/keys/${key}`, '99')

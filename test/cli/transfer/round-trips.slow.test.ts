@@ -119,6 +119,26 @@ function drawSets(random: Random, store: string): Operation[] {
   })
 }
 
+it('a dropped store keeps its grants if it is restored under its own name, or created with --keep-grants', async () => {
+  const { client, trivet, directory } = await setUp(1)
+  const backup = join(directory, 'backup')
+  for (const name of ['shop', 'other']) await client.createStore({ name })
+  await client.mintToken({ name: 'customer', stores: ['shop', 'other'] })
+  await client.store('shop').set('key', 'value')
+  expect(await trivet('backup', backup)).toEqual([])
+  for (const name of ['shop', 'other']) await client.dropStore(name)
+
+  const restore = ['restore', backup, '--store', 'shop']
+  expect(String(await trivet(...restore, '--into', 'other'))).toContain('choose another name for --into')
+  expect(await trivet(...restore)).toEqual([])
+  expect(await client.store('shop').getText('key')).toBe('value')
+  expect(String(await trivet('store', 'create', 'other'))).toContain('The grants of customer')
+  expect(await trivet('store', 'create', 'other', '--keep-grants')).toEqual([])
+  expect((await client.audit({ limit: 1 })).entries).toMatchObject([
+    { store: 'other', details: { keepGrants: true } },
+  ])
+})
+
 it.each([1, 2])(
   'random keys stay identical through an export and import, a backup and restore, and a revert: seed %i',
   async (seed) => {

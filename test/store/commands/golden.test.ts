@@ -8,6 +8,7 @@ import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
 import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 import { logOfLeasedScript } from './golden-leases.ts'
+import { logOfStoreLimits } from './golden-store-limits.ts'
 import { logOfTokenChanges } from './golden-tokens.ts'
 
 it.each([
@@ -20,6 +21,7 @@ it.each([
   { version: 9, log: logOfVersion9, file: 'golden-9.txt' },
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },
   { version: 11, log: logOfVersion11, file: 'golden-11.txt' },
+  { version: '12, dropped names and raised limits', log: logOfStoreLimits, file: 'golden-store-limits.txt' },
 ])(
   'a fixed log still gives the command bytes, outcomes and digests in its golden file (rule 21): version $version',
   async ({ log, file }) => {

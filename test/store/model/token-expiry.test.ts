@@ -154,9 +154,10 @@ it('a restore into a cluster with another offset keeps the wall times of keys an
         apps: () => catalog.apps(),
         list: reads.list,
         token: (hash) => catalog.token(hash),
+        maxValueBytes: target.state.maxValueBytes,
+        versionInForce: target.state.commandVersion,
       },
       clusterTime: async () => asWallTime(start + 2 * hour),
-      commandVersion: () => target.state.commandVersion,
       clock: realClock,
     },
   )

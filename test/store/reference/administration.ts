@@ -37,10 +37,15 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
     case 'createStore': {
       const { definition } = command
       if (!isAdmin) return refused('access-denied')
+      if ((definition.maxValueBytes ?? 0) > model.valueBytes)
+        return refused('invalid-request', { limit: model.valueBytes })
       if (storeNamed(model, definition.name) !== undefined) return refused('store-exists')
       const limit = model.limits.stores
       if (open.filter(({ app }) => app === undefined).length >= limit)
         return refused('overloaded', { limit, field: 'stores' })
+      if (model.droppedNames.has(definition.name) && !command.keepGrants)
+        return refused('condition-failed', { field: 'keepGrants' })
+      model.droppedNames.delete(definition.name)
       openStore(model, definition)
       return done('storeCreated')
     }
@@ -49,6 +54,13 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       if (!isAdmin) return refused('access-denied')
       const store = 'app' in command ? appStore(model, command.app) : storeNamed(model, command.name)
       if (store === undefined) return refused('app' in command ? 'not-found' : 'no-such-store')
+      if (command.type === 'updateStore' && typeof command.changes.maxValueBytes === 'number') {
+        const limit = store.definition.maxValueBytes ?? model.valueBytes
+        if (command.changes.maxValueBytes < limit)
+          return refused('invalid-request', { limit, field: 'maxValueBytes' })
+        if (command.changes.maxValueBytes > model.valueBytes)
+          return refused('invalid-request', { limit: model.valueBytes })
+      }
       if (store.definition.history === undefined)
         model.historyOf(store.number).begins.push({ revision: model.revision + 1, time: model.time })
       const fields = Object.entries({ ...store.definition, ...command.changes })
@@ -62,6 +74,7 @@ export function administer(model: Model, command: AdminCommand, token: Token): O
       if (store === undefined) return refused('no-such-store')
       if (command.name === 'default') return refused('store-protected')
       dropStore(model, store)
+      if (model.version >= 12 && model.hasGrantOn(command.name)) model.droppedNames.add(command.name)
       return done('storeDropped')
     }
     case 'mintToken': {

@@ -40,6 +40,10 @@ export function execute(model: Model, command: Command): Outcome {
   if (command.type === 'expire') return expire(model, command)
   if (command.type === 'evaluate' || command.type === 'limitHistory' || command.type === 'collectRange')
     return { type: 'done' }
+  if (command.type === 'raiseValueLimit') {
+    model.valueBytes = Math.max(model.valueBytes, command.valueBytes)
+    return { type: 'done' }
+  }
   if (command.type === 'trimHistory') {
     const store = model.stores.find(({ number }) => number === command.store)
     if (store !== undefined)

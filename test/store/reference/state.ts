@@ -39,7 +39,9 @@ export class Model {
   readonly audit = new AuditModel()
   tokens: Token[]
   stores: ModelStore[]
-  readonly valueBytes: number
+  /** The names of the dropped stores on which a token has had a grant ever since the drop. */
+  readonly droppedNames = new Set<string>()
+  valueBytes: number
   readonly limits: Limits
   nextStore: number
   readonly #histories = new Map<number, HistoryModel>()
@@ -110,6 +112,7 @@ export class Model {
       const leases = new Map(this.leases)
       const outcome = known ?? execute(this, decodeCommand(encoded))
       if (known === undefined) origin.outcomes.set(number, withoutItems(outcome))
+      for (const name of this.droppedNames) if (!this.hasGrantOn(name)) this.droppedNames.delete(name)
       this.#raiseVersion(encoded)
       if (known === undefined && this.version >= 7)
         this.audit.addEntries(decodeCommand(encoded), outcome, {
@@ -121,6 +124,13 @@ export class Model {
       answers.push({ id: { peer, incarnation, number }, outcome })
     }
     return answers
+  }
+
+  hasGrantOn(name: string): boolean {
+    return this.tokens.some(
+      ({ principal }) =>
+        principal.type === 'component' && principal.grants.some(({ store }) => store === name),
+    )
   }
 
   due(now: number, limit: number): ExpiredItems {

@@ -137,6 +137,9 @@ export class CommandSource {
     const byAdmin = () => this.#senderFields(admin)
     const byAnyone = () => this.#senderFields(this.#token().hash)
     const hash = () => `${random.pick(names)}-${random.below(2)}`.padEnd(43, '_')
+    // A field of a later version would end the old rules, which the log is meant to test.
+    const sometimesWith = (feature: Parameters<typeof supports>[1]) =>
+      supports(state().commandVersion, feature) && random.happens(0.3)
     const changes = () => ({
       history: random.pick([null, 40, 60_000, 60_000]),
       historyBytes: random.pick([null, 3000]),
@@ -166,11 +169,34 @@ export class CommandSource {
       ],
       createStore: [
         1,
-        () => ({ type: 'createStore', ...byAdmin(), definition: { name: random.pick(['other', 'third']) } }),
+        () => ({
+          type: 'createStore',
+          ...byAdmin(),
+          definition: {
+            name: random.pick(['other', 'third']),
+            ...(random.happens(0.2) && { maxValueBytes: 300 }),
+          },
+          ...(sometimesWith('droppedStoreNames') && { keepGrants: true }),
+        }),
       ],
       updateStore: [
         2,
-        () => ({ type: 'updateStore', ...byAdmin(), name: this.#store(), changes: changes() }),
+        () => ({
+          type: 'updateStore',
+          ...byAdmin(),
+          name: this.#store(),
+          changes: {
+            ...changes(),
+            ...(sometimesWith('raisedValueLimit') && { maxValueBytes: random.pick([null, 600, 1500]) }),
+          },
+        }),
+      ],
+      raiseValueLimit: [
+        1,
+        () =>
+          supports(state().commandVersion, 'raisedValueLimit')
+            ? { type: 'raiseValueLimit', valueBytes: random.pick([600, 1500, 2 ** 26]) }
+            : { type: 'collect', store: 2 },
       ],
       updateApp: [1, () => ({ type: 'updateApp', ...byAdmin(), app: random.pick(apps), changes: changes() })],
       dropStore: [1, () => ({ type: 'dropStore', ...byAdmin(), name: 'other' })],

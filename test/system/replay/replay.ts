@@ -145,6 +145,8 @@ export async function replayOnRelease(seed: number, { Machine, version }: Releas
  */
 function withoutCorrections(command: Command, limits: Limits): Command {
   if (command.type === 'limitHistory' && command.budgetBytes) return { ...command, budgetBytes: 2 ** 30 }
+  // From version 12 on, the grants on a dropped store keep its name from being used again.
+  if (command.type === 'createStore' && command.definition.name === 'other') return del('none')
   return command.type === 'rotateToken' ? del('none') : withoutSizesOfHistory(command, limits)
 }
 

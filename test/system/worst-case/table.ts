@@ -66,6 +66,8 @@ export const ofStore = {
     trimHistory: 'trim a history',
     // `limitHistory` only sets a number, so it shares the row of the trim that follows.
     limitHistory: 'trim a history',
+    // `raiseValueLimit` only sets a number too.
+    raiseValueLimit: 'trim a history',
     purgeHistory: 'purge a key',
     openSession: 'open a session',
     expire: 'expire keys',

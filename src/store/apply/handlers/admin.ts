@@ -6,9 +6,10 @@ import { supports } from '../../model/features.ts'
 import { isName } from '../../model/names.ts'
 import type { Namespace } from '../../model/namespaces.ts'
 import { findInvalidSetting, settingMaximums } from '../../model/settings.ts'
-import type { AppChanges, StoreDefinition } from '../../model/stores.ts'
+import type { AppChanges, StoreChanges } from '../../model/stores.ts'
 import type { LogTime, WallOffsets } from '../../model/times.ts'
 import type { Token } from '../../model/tokens.ts'
+import type { DroppedNameTable } from '../../tables/dropped-names.ts'
 import { type Decision, refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
 
@@ -17,6 +18,7 @@ export type AdminCommandState = Pick<
   ReadContext,
   'stores' | 'tokens' | 'clusterMaxValueBytes' | 'limits' | 'commandVersion'
 > & {
+  readonly droppedNames: DroppedNameTable
   readonly token: Token
   /** The revision that the command takes if it succeeds. */
   readonly revision: number
@@ -39,8 +41,8 @@ export function isAdmin({ principal }: Token): boolean {
 }
 
 export function createStore(
-  definition: StoreDefinition,
-  { token, stores, clusterMaxValueBytes, limits }: AdminCommandState,
+  { definition, keepGrants }: CommandOf<'createStore'>,
+  { token, stores, droppedNames, clusterMaxValueBytes, limits }: AdminCommandState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const { name, maxValueBytes = clusterMaxValueBytes } = definition
@@ -53,13 +55,18 @@ export function createStore(
   if (stores.byNamespace(name) !== undefined) return refused('store-exists')
   const limit = limits.stores
   if (stores.counts.namedStores >= limit) return refused('overloaded', { limit, field: 'stores' })
-  return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
+  if (droppedNames.has(name) && !keepGrants) return refused('condition-failed', { field: 'keepGrants' })
+  const execute = (): void => {
+    droppedNames.forget(name)
+    stores.create(definition)
+  }
+  return { outcome: { type: 'storeCreated' }, execute }
 }
 
 export function updateStore(
   namespace: Namespace,
-  changes: AppChanges,
-  { token, stores, commandVersion }: AdminCommandState,
+  changes: StoreChanges & AppChanges,
+  { token, stores, clusterMaxValueBytes, commandVersion }: AdminCommandState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace(namespace)
@@ -67,6 +74,14 @@ export function updateStore(
   const invalidSettingName = findInvalidSetting(changes)
   if (invalidSettingName !== undefined)
     return refused('invalid-request', { limit: settingMaximums[invalidSettingName] })
+  const { maxValueBytes } = changes
+  if (typeof maxValueBytes === 'number') {
+    if (maxValueBytes > clusterMaxValueBytes)
+      return refused('invalid-request', { limit: clusterMaxValueBytes })
+    // The limit never falls, because reads reserve memory by it, and the store may have values of that size.
+    const limit = store.definition.maxValueBytes ?? clusterMaxValueBytes
+    if (maxValueBytes < limit) return refused('invalid-request', { limit, field: 'maxValueBytes' })
+  }
   const execute = (): void => {
     stores.update(store, changes)
     if (supports(commandVersion, 'lockAllowance')) stores.recordExcessOverQuota(store)
@@ -74,16 +89,20 @@ export function updateStore(
   return { outcome: { type: 'storeUpdated' }, execute }
 }
 
-export function dropStore(name: string, { token, stores }: AdminCommandState): AdminDecision {
+/** The tokens keep their grants, because after a mistaken drop the minted tokens could never regain them. */
+export function dropStore(
+  name: string,
+  { token, stores, tokens, droppedNames, commandVersion }: AdminCommandState,
+): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace(name)
   if (store === undefined) return refused('no-such-store')
   if (name === undroppableStoreName) return refused('store-protected')
-  return {
-    outcome: { type: 'storeDropped' },
-    execute: () => stores.drop(store),
-    endedAccess: { store: store.number },
+  const execute = (): void => {
+    stores.drop(store)
+    if (supports(commandVersion, 'droppedStoreNames') && tokens.hasGrantOn(name)) droppedNames.add(name)
   }
+  return { outcome: { type: 'storeDropped' }, execute, endedAccess: { store: store.number } }
 }
 
 export function* removeApp(

@@ -98,9 +98,13 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   renewLease: { decide: decideLease },
   revokeLease: { decide: decideLease, audit: auditLeaseRevocation },
   createStore: {
-    decide: asAdminHandler(({ definition }, state) => createStore(definition, state)),
-    audit: ({ definition: { name: store, maxValueBytes, ...settings } }) => [
-      { action: 'store-create', store, details: { ...settingDetailsOf(settings), maxValueBytes } },
+    decide: asAdminHandler(createStore),
+    audit: ({ definition: { name: store, maxValueBytes, ...settings }, keepGrants }) => [
+      {
+        action: 'store-create',
+        store,
+        details: { ...settingDetailsOf(settings), maxValueBytes, keepGrants },
+      },
     ],
   },
   updateStore: {
@@ -192,6 +196,13 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
       execute: () => state.histories.setBudget(budgetBytes),
     }),
   },
+  raiseValueLimit: {
+    needsToken: false,
+    decide: ({ valueBytes }, { state }) => ({
+      ...doneDecision,
+      execute: () => state.raiseValueLimit(valueBytes),
+    }),
+  },
   purgeHistory: { planHistoryEdit: planKeyPurge, decide: decidePurge, audit: auditPurge },
 }
 
@@ -208,7 +219,7 @@ function asAdminHandler<C>(
   decide: (command: C, state: AdminCommandState) => AdminDecision | DecisionGenerator<AdminDecision>,
 ): (command: C, context: HandlerContext) => DecisionGenerator {
   return function* (command: C, { state, step, token }: HandlerContext): DecisionGenerator {
-    const { stores, tokens, clusterMaxValueBytes, limits, logTime: time, offsets } = state
+    const { stores, droppedNames, tokens, clusterMaxValueBytes, limits, logTime: time, offsets } = state
     // The state's command version rises only after a command is applied. So the first command of a new
     // version would be decided by the old rules, which may not know its fields. From the feature
     // `tokenSecrets` on, an admin command therefore uses its own version if that is higher.
@@ -220,6 +231,7 @@ function asAdminHandler<C>(
     const decisionOrSteps = decide(command, {
       token,
       stores,
+      droppedNames,
       tokens,
       clusterMaxValueBytes,
       limits,

@@ -13,6 +13,7 @@ import { noOffsets } from '../../../../src/store/model/times.ts'
 import { expiryAt } from '../../../../src/store/model/token-expiry.ts'
 import type { Grant, Principal, TokenRow } from '../../../../src/store/model/tokens.ts'
 import { decodeBackup, decodeHeader } from '../../../../src/store/snapshots/backup-format.ts'
+import { DroppedNameTable } from '../../../../src/store/tables/dropped-names.ts'
 import { StoreTable } from '../../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../../src/store/tables/tokens.ts'
 import {
@@ -137,6 +138,7 @@ describe('a token update', () => {
           token,
           tokens: new TokenTable(rows),
           stores: new StoreTable([], 1),
+          droppedNames: new DroppedNameTable([]),
           limits: { ...formatLimits, teamGrantBytes: 1000 },
           clusterMaxValueBytes: 1,
           commandVersion: 9,
@@ -170,6 +172,7 @@ describe('a token update', () => {
     ])
     const state = {
       stores: new StoreTable([], 1),
+      droppedNames: new DroppedNameTable([]),
       clusterMaxValueBytes: 1,
       commandVersion: 9,
       revision: 1,
@@ -197,6 +200,7 @@ describe('a token update', () => {
       ])
       const state = {
         stores: new StoreTable([], 1),
+        droppedNames: new DroppedNameTable([]),
         clusterMaxValueBytes: 1,
         commandVersion: 9,
         revision: 1,
@@ -249,6 +253,7 @@ describe('a token update', () => {
         token: tokens.admin,
         tokens: table,
         stores: new StoreTable([], 1),
+        droppedNames: new DroppedNameTable([]),
         clusterMaxValueBytes: 1,
         limits: formatLimits,
         commandVersion: 9,

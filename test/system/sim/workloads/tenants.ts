@@ -9,7 +9,7 @@ import { CommandSource, type CommandTarget } from '../../replay/commands.ts'
 import { type Cluster, tenantStore, token } from '../cluster.ts'
 
 /**
- * The command types that these clients never send. Only a leader proposes the first five, and the model does
+ * The command types that these clients never send. Only a leader proposes the first six, and the model does
  * not support restores.
  */
 const without = [
@@ -18,6 +18,7 @@ const without = [
   'collectRange',
   'trimHistory',
   'limitHistory',
+  'raiseValueLimit',
   'evaluate',
   'restore',
 ] as const
