@@ -64,7 +64,8 @@ export function limitedPrefixesOf(
   const holders = hasQuota(token) ? [token, ...minters] : minters
   if (holders.length === 0) return undefined
   const limit = maxGrantsWithQuota.withMinters
-  if (countWriteGrants(holders) > limit)
+  // A login's own quota has no such limit, because command version 11 has none, and members must decide alike.
+  if (holders.some(({ login }) => login !== true) && countWriteGrants(holders) > limit)
     return { ...quotaRefusal, limit, field: 'grants with a quota of minters' }
   const prefixes: LimitedPrefix[] = []
   for (const holder of holders) {

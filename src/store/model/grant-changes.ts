@@ -11,8 +11,9 @@ export function hasGrantChanges({ addStores, removeStores, mint }: GrantChanges)
 }
 
 /**
- * Returns the principal after the removals and then the additions. Returns undefined if a removal would not
- * end the access that it names, because its sender would otherwise believe that the access has ended.
+ * Returns the principal after the removals and then the additions. Returns undefined if a removal matches no
+ * grant, or if a wider grant keeps a prefix open that a removal without `access` names. Its sender would
+ * otherwise believe that the access has ended.
  */
 export function* withGrantChanges(
   principal: ServicePrincipal,

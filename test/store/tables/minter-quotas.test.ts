@@ -6,6 +6,8 @@ import type { Command, TokenUpdate } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import type { Grant } from '../../../src/store/model/tokens.ts'
 import type { UserQuota } from '../../../src/store/model/user-quota.ts'
+import { withMinterQuota } from '../../../src/store/tables/minter-quotas.ts'
+import { TokenTable } from '../../../src/store/tables/tokens.ts'
 import { bootstrapRecord, del, memory, set, TestStates, tokens } from '../../support/state-fixtures.ts'
 
 const quota = { maxKeys: 10, maxBytes: 1000 }
@@ -24,9 +26,9 @@ function update(name: string, changes: TokenUpdate): Command {
   return { type: 'updateToken', token: hashOf('admin'), name, ...changes }
 }
 
-async function setUp(testStates: TestStates) {
+async function setUp(testStates: TestStates, version = commandVersion) {
   const machine = await testStates.open(await memory(), {
-    bootstrapRecord: { ...bootstrapRecord, commandVersion },
+    bootstrapRecord: { ...bootstrapRecord, commandVersion: version },
   })
   return async (...commands: readonly Command[]) =>
     (await machine.run(...commands)).map((outcome) => (outcome.type === 'refused' ? outcome.field : 'ok'))
@@ -83,4 +85,29 @@ it('does not let a long chain of minters evade a quota, and leaves a team withou
     'minters under a quota',
   ])
   expect(await run(update('m0', { quota: null }), writeAs('m17', '0/b'))).toEqual(['ok', 'ok'])
+})
+
+it("counts all of a login's grants as 0.8.0 does, also after its minter has split them", async () => {
+  await using testStates = new TestStates()
+  const run = await setUp(testStates, 11)
+  const grants = [{ store: 'default', access: 'read-write' }] as const
+  const principal = { type: 'component', grants, mint: true } as const
+  const login = { name: 'ann', hash: hashOf('ann'), grants, ttl: 60_000, forget: 60_000 }
+  const writeAsAnn = (key: string) => set(key, 'v', { token: login.hash })
+  await run(
+    mint('admin', 'rule', 1),
+    update('rule', { principal }),
+    { type: 'logIn', token: hashOf('rule'), ...login, quota: { ...quota, maxKeys: 1 } },
+    update('rule', { principal: principalOf(13) }),
+  )
+  expect(await run(writeAsAnn('12/a'), writeAsAnn('12/b'))).toEqual(['ok', 'keys of a user'])
+})
+
+it("gives readers the same token until its minter's quota changes", () => {
+  const minter = { name: 'tenant', hash: hashOf('tenant'), principal: principalOf(1), quota }
+  const worker = { name: 'worker', hash: hashOf('worker'), principal: principalOf(1), mintedBy: 'tenant' }
+  const read = (maxKeys: number) =>
+    withMinterQuota(worker, new TokenTable([{ ...minter, quota: { ...quota, maxKeys } }, worker]))
+  expect(read(10)).toBe(read(10))
+  expect(read(5).minterQuota?.maxKeys).toBe(5)
 })
