@@ -47,12 +47,12 @@ it('names a full store to the tokens that may know it, and counts each refused o
 
 it("counts one user's own quota as an error, but not as a failure", async () => {
   const { as, node } = await startApiFixture()
-  for (const field of ['keys of a user', 'leases of a subject'] as const) {
+  for (const field of ['keys of a user', 'bytes of a minter', 'leases of a subject'] as const) {
     node.faults.outcome = { type: 'refused', code: 'quota-exceeded', field, limit: 1 }
     await as('PUT', '/v1/stores/default/keys/a', { body: 'x' })
   }
   expect(JSON.parse((await as('GET', '/v1/usage')).text).lastMinute).toMatchObject({
-    errors: [{ name: 'quota-exceeded', count: 2 }],
+    errors: [{ name: 'quota-exceeded', count: 3 }],
     failures: [],
   })
 })
