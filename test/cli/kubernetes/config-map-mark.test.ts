@@ -23,7 +23,10 @@ it('takes no failure for a missing mark, and writes the mark once the API server
   await using server = https.createServer(tls, async (request, response) => {
     const isKnown = request.url === '/api/v1/namespaces/shop/configmaps/mark'
     response.statusCode = failures.shift() ?? (isKnown ? 200 : 404)
-    if (response.statusCode === 200 && request.method === 'PATCH') configMap = Object(await json(request))
+    // Kubernetes takes the kind of a patch from its content type.
+    const isPatch = request.headers['content-type'] === 'application/merge-patch+json'
+    if (response.statusCode === 200 && request.method === 'PATCH' && isPatch)
+      configMap = Object(await json(request))
     response.end(JSON.stringify(configMap))
   })
   await once(server.listen(0, 'localhost'), 'listening')
