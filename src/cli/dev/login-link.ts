@@ -22,10 +22,3 @@ export async function createLoginLink(admin: Client, url: string): Promise<strin
   const { secret } = await admin.mintToken({ name: tokenName, admin: true, ttl: tokenTtl })
   return `${url}/ui#login=${encodeURIComponent(secret)}`
 }
-
-/** Whether a node's line is its audit entry of one of the two calls above, which would land in the ready banner. */
-export function isLoginLinkLine(line: string): boolean {
-  return ['create', 'revoke'].some((verb) =>
-    line.includes(`action=token-${verb} details={"name":"${tokenName}"`),
-  )
-}

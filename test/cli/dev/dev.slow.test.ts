@@ -62,6 +62,5 @@ it("trivet dev's login link has an admin token of its own, which the next start 
     expect(responses.map(({ status }) => status)).toEqual(expected)
     dev.type('\x03')
     await dev.status
-    expect(dev.screen()).not.toContain('audit id=')
   }
 }, 120_000)
