@@ -30,7 +30,7 @@ function editText({ type, name }: IgnoredTokenEdit): string {
     case 'secret':
       return `The first secret of the token ${name} still works, although cluster.yml has another.`
     case 'rights':
-      return `The token ${name} still has its first rights, although cluster.yml gives it others.`
+      return `The token ${name} still has earlier rights, although cluster.yml gives it others.`
     default:
       return type satisfies never
   }

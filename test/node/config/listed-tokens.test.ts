@@ -16,6 +16,8 @@ const narrow: Principal = { type: 'component', grants: grants.slice(0, 1) }
 const revoke: Command = { type: 'revokeToken', token, name: 'cart' }
 const rotate: Command = { type: 'rotateToken', token, name: 'cart', hash, overlap: 60_000 }
 const update: Command = { type: 'updateToken', token, name: 'cart', principal: narrow }
+const extra = { store: 'default', access: 'read', prefix: 'extra/' } as const
+const widen: Command = { type: 'updateToken', token, name: 'cart', addStores: [extra] }
 const mint = (name: string, principal: Principal): Command => ({
   type: 'mintToken',
   token,
@@ -39,6 +41,24 @@ it.each<[string, ListedToken[], Command[], string[]]>([
   ['other grants', [admin, { ...cart, principal: narrow }], [], ['rights cart']],
   ['other grants after a rotation', [admin, { ...cart, principal: narrow }], [rotate], ['rights cart']],
   ['other grants after the update', [admin, { ...cart, principal: narrow }], [update], []],
+  [
+    'a removed grant after an update that kept it',
+    [admin, { ...cart, principal: narrow }],
+    [widen],
+    ['rights cart'],
+  ],
+  [
+    'a removed grant after its removal and another update',
+    [admin, { ...cart, principal: narrow }],
+    [update, widen],
+    [],
+  ],
+  [
+    'an added grant',
+    [admin, { ...cart, principal: { type: 'component', grants: [...grants, extra] } }],
+    [],
+    ['rights cart'],
+  ],
   ['the first grants after an update', [admin, cart], [update], []],
   [
     'reordered grants',
