@@ -5,6 +5,7 @@ import { ignoredTokenEdits, type ListedToken, tokenEditsOf } from '../../../src/
 import { tokenEditFindings } from '../../../src/node/diagnosis/token-edits.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
+import { newIdentity } from '../../../src/store/model/identity.ts'
 import type { Principal } from '../../../src/store/model/tokens.ts'
 import { bootstrapRecord, memory, TestStates, tokens } from '../../support/state-fixtures.ts'
 
@@ -13,6 +14,10 @@ const hash = 'n'.repeat(43)
 const token = admin.hash
 const grants = cart.principal.type === 'component' ? cart.principal.grants : []
 const narrow: Principal = { type: 'component', grants: grants.slice(0, 1) }
+const readOnly: Principal = {
+  type: 'component',
+  grants: grants.map((grant) => ({ ...grant, access: 'read' })),
+}
 const revoke: Command = { type: 'revokeToken', token, name: 'cart' }
 const rotate: Command = { type: 'rotateToken', token, name: 'cart', hash, overlap: 60_000 }
 const update: Command = { type: 'updateToken', token, name: 'cart', principal: narrow }
@@ -59,6 +64,13 @@ it.each<[string, ListedToken[], Command[], string[]]>([
     [],
     ['rights cart'],
   ],
+  ['grants that only read', [admin, { ...cart, principal: readOnly }], [], ['rights cart']],
+  [
+    'the right to mint',
+    [admin, { ...cart, principal: { type: 'component', grants, mint: true } }],
+    [],
+    ['rights cart'],
+  ],
   ['the first grants after an update', [admin, cart], [update], []],
   [
     'reordered grants',
@@ -81,6 +93,17 @@ it.each<[string, ListedToken[], Command[], string[]]>([
   for (const command of commands) expect(await machine.run(command)).not.toMatchObject([{ type: 'refused' }])
   const edits = ignoredTokenEdits(tokenEditsOf(initialTokens, lines), machine.state.catalog)
   expect(edits.map(({ type, name }) => `${type} ${name}`)).toEqual(expected)
+})
+
+it('names a token by the name that a restore has given it', () => {
+  const renamed = { ...cart, name: 'cart-2', identity: 'cart' }
+  const restored = { ...cart, hash, identity: newIdentity('cart', 9) }
+  const catalog = {
+    token: (wanted: string) => [renamed, restored].find((one) => one.hash === wanted),
+    hashOfToken: () => restored.hash,
+    isLastAdmin: () => false,
+  }
+  expect(ignoredTokenEdits(tokenEditsOf([cart], []), catalog)).toEqual([{ type: 'removed', name: 'cart-2' }])
 })
 
 it('the finding names ten edits with commands that a shell can run, and counts the others', () => {
