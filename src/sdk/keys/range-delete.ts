@@ -86,6 +86,9 @@ export function boundsOf(range: Range): KeyBounds {
 /** The most keys that one range delete may remove, unless the node's refusal names another limit. */
 const defaultMaxRangeKeys = 100_000
 
+/** The total length of the keys of one part. In UTF-8 they stay below the 32 MiB that one delete may remove. */
+const maxKeyLengthPerPart = 8 * 2 ** 20
+
 /**
  * Deletes a range in one request if possible. If the range has too many keys for that, it is split into
  * smaller ranges, each of which leaves its own entry in the audit log. Keys that are written meanwhile may
@@ -108,10 +111,14 @@ export async function deleteRangeNonAtomic(
   // limit even if other clients add keys to it meanwhile.
   const keysPerPart = Math.ceil((refusal.limit ?? defaultMaxRangeKeys) / 2)
   const partStartKeys: string[] = []
-  let listedKeyCount = 0
+  let roomInPart = { keys: 0, length: 0 }
   for await (const { key } of backend.list(store, { ...bounds, values: false, ...options })) {
-    if (listedKeyCount % keysPerPart === 0) partStartKeys.push(key)
-    listedKeyCount += 1
+    if (roomInPart.keys === 0 || roomInPart.length < key.length) {
+      partStartKeys.push(key)
+      roomInPart = { keys: keysPerPart, length: maxKeyLengthPerPart }
+    }
+    roomInPart.keys -= 1
+    roomInPart.length -= key.length
   }
   // The node has refused the range as too large, but the listing has found too few keys to split it, because
   // keys were deleted or have expired. The same range delete might be refused again without end, so the keys
