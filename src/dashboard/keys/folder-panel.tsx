@@ -115,21 +115,22 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
     trigger: 'writes',
     countKeysRead: ({ deleted }) => deleted,
   })
-  const [isUndoRefused, setIsUndoRefused] = useState(false)
+  const [refusalCause, setRefusalCause] = useState<'history' | 'upgrade'>()
   const [isWithoutUndo, setIsWithoutUndo] = useState(false)
   const label = keyLabel(prefix)
   const keyCountText = plan && formatCount(plan.deleted, 'key')
+  // A cluster that does not spare locks yet refuses `keepHistory`, so the field also protects the locks.
+  const isGuarded = (root.historyFrom !== undefined || plan?.sparedLocks !== undefined) && !isWithoutUndo
   const deleteKeys = () =>
-    store
-      .deleteRange({ prefix }, { keepHistory: root.historyFrom !== undefined && !isWithoutUndo })
-      .catch((error: unknown) => {
-        if (!(error instanceof TrivetError) || error.field !== 'keepHistory') throw error
-        setIsUndoRefused(true)
-        if (error.code !== 'invalid-request') throw error
-        throw new Error(
-          "Until the cluster's upgrade has finished, this delete also removes locks, and may be too large to undo.",
-        )
-      })
+    store.deleteRange({ prefix }, { keepHistory: isGuarded }).catch((error: unknown) => {
+      if (!(error instanceof TrivetError) || error.field !== 'keepHistory') throw error
+      const isUpgrading = error.code === 'invalid-request'
+      setRefusalCause(isUpgrading ? 'upgrade' : 'history')
+      if (!isUpgrading) throw error
+      throw new Error(
+        "Until the cluster's upgrade has finished, this delete also removes locks, and may be too large to undo.",
+      )
+    })
   return (
     <Confirmation
       title="Delete keys by prefix"
@@ -141,7 +142,7 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
       close={close}
       onSubmit={deleteKeys}
       belowFailure={
-        isUndoRefused && (
+        refusalCause !== undefined && (
           <Checkbox
             label="Delete without undo, even if that erases the store's history"
             value={isWithoutUndo}
@@ -156,7 +157,7 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
           <>
             This deletes <b>{keyCountText}</b> with the prefix <b>{label}</b> from <b>{root.store}</b>, and
             any that are added before you confirm.{' '}
-            {plan?.sparedLocks !== undefined && 'The keys of held locks stay. '}
+            {plan?.sparedLocks !== undefined && refusalCause !== 'upgrade' && 'The keys of held locks stay. '}
             {root.historyFrom === undefined || isWithoutUndo
               ? 'Only a backup can restore them.'
               : "A revert restores them while they are in the store's history, which is limited in time and size."}

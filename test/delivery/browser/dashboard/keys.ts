@@ -147,6 +147,34 @@ export function keySteps(): void {
     await other.dropStore('short')
   })
 
+  it('a delete that would remove a lock during an upgrade needs a second choice, also without a history', async () => {
+    await using other = await client()
+    await other.createStore({ name: 'held' })
+    await other.store('held').set('draft/1', '')
+    await other.store('held').set('draft/1/.lock/holder', '', { ttl: '1h' })
+    await page.route(
+      (url) => url.searchParams.has('keepHistory'),
+      (route) =>
+        route.fulfill({
+          status: 400,
+          contentType: 'application/problem+json',
+          json: { code: 'invalid-request', field: 'keepHistory', detail: 'keepHistory needs an upgrade' },
+        }),
+      { times: 1 },
+    )
+    await page.goto(`${origin}/ui#/keys/held`)
+    await page.reload()
+    await page.getByRole('treeitem', { name: 'draft/ 2' }).click()
+    await page.getByRole('button', { name: 'Delete all' }).click()
+    await page.getByRole('dialog').getByRole('textbox').fill('draft/')
+    await page.getByRole('button', { name: 'Delete 1 key' }).click()
+    await page.getByText(/also removes locks/).waitFor()
+    expect(await page.getByText('The keys of held locks stay.').count()).toBe(0)
+    await page.getByRole('button', { name: 'Cancel' }).click()
+    await page.goto(`${origin}/ui#/keys/default`)
+    await other.dropStore('held')
+  })
+
   it('the editor changes only the edited bytes, and keeps a TTL that was renewed during the edit', async () => {
     await using other = await client()
     const store = other.store('default')
