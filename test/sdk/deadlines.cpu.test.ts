@@ -250,7 +250,7 @@ describe('a lock', () => {
     withClient('1s', async ({ store, direct }) => {
       await using inside = await store.lock('cart/7')
       await using _outside = await store.lock('locks/cart/7')
-      await direct.deleteRange({ prefix: 'cart/' })
+      await direct.deleteRange({ prefix: 'cart/7/.lock/' })
       await using _second = await direct.lock('cart/7', { wait: 0 })
       await expect(store.update('cart/7', () => 'late', { fence: inside })).rejects.toMatchObject({
         field: 'fence',

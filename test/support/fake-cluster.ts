@@ -151,7 +151,11 @@ export async function fakeStore(...names: readonly string[]) {
   const server = await api.proxy()
   const client = connect({ endpoints: [server.url], token: 'secret' })
   beforeEach(async () => {
-    for (const name of ['default', ...names]) await api.client.store(name).deleteRange({ all: true })
+    for (const name of ['default', ...names]) {
+      const store = api.client.store(name)
+      const { sparedLocks } = await store.deleteRange({ all: true })
+      if (sparedLocks) await store.deleteMany(await Array.fromAsync(store.getKeys()), { atomic: false })
+    }
     for (const list of [server.seen, server.faults, server.batches]) list.length = 0
   })
   afterAll(async () => {

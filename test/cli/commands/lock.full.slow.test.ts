@@ -136,7 +136,7 @@ describe('trivet lock', () => {
       'trap "" TERM; echo on; while :; do :; done',
     )
     await begun
-    await store.deleteRange({ all: true })
+    await store.deleteRange({ prefix: 'job/.lock/' })
     const { status, stderr } = await ended
     expect(status).toBe(4)
     expect(stderr).toMatch(/^condition-failed: The lock "job" is lost: its key "[^"]+" is gone, [^\n]+\n$/)
@@ -168,7 +168,7 @@ describe('the processes that the command starts', () => {
   it('kills the child processes of the command when the lock is lost, even if they ignore SIGTERM', async () => {
     const { ended, begun } = begin('job', '--ttl', '6s', ...script('trap "" TERM'))
     await begun
-    await store.deleteRange({ all: true })
+    await store.deleteRange({ prefix: 'job/.lock/' })
     expect(await ended).toMatchObject({ status: 4, stdout: 'on\n' })
   })
 

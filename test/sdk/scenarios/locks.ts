@@ -68,7 +68,7 @@ export const lockScenarios: Scenarios = {
     const guarded = transaction().if(lock.check).onSuccess(op.increment(store, 'count'))
     assertEqual((await guarded.commit()).succeeded, true)
     const lost = new Promise((resolve) => lock.signal.addEventListener('abort', resolve, { once: true }))
-    await other.deleteRange({ prefix: 'job/' })
+    await other.deleteRange({ prefix: 'job/.lock/' })
     assertEqual((await guarded.commit()).succeeded, false)
     await lost
     assertEqual(lock.signal.reason instanceof TrivetError && lock.signal.reason.code, 'condition-failed')

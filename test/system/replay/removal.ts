@@ -18,6 +18,7 @@ const permanentTables = [
   'meta',
   'stores',
   'tokens',
+  'droppedNames',
   'origins',
   'outcomes',
   'sessions',
