@@ -193,6 +193,27 @@ describe('after the upgrade', () => {
     },
   )
 
+  it('keepHistory is honoured in a batch, by a typed store and by an embedded node', async () => {
+    await fill(400, prefix, '1'.repeat(1000))
+    const keepHistory = true
+    const refusal = { code: 'quota-exceeded', field: 'keepHistory' }
+    const operations = [{ op: 'deleteRange', store: store.name, prefix, keepHistory }]
+    expect(await call('POST', '/v1/batch', { operations })).toMatchObject({ results: [refusal] })
+    await expect(typed().deleteRange({ all: true, keepHistory })).rejects.toMatchObject(refusal)
+    await expect(
+      embeddedStore(server, { as: 'admin', store: store.name }).deleteRange({ prefix, keepHistory }),
+    ).rejects.toMatchObject(refusal)
+  })
+
+  it('an idempotency key does not repeat the refusal of keepHistory for a delete without it', async () => {
+    await fill(400, prefix, '1'.repeat(1000))
+    const range = { prefix, idempotencyKey: 'cleanup' }
+    await expect(store.deleteRange(range, { keepHistory: true })).rejects.toMatchObject({
+      field: 'keepHistory',
+    })
+    await expect(store.deleteRange(range)).rejects.toMatchObject({ code: 'idempotency-key-reused' })
+  })
+
   it('trivet delete --dry-run names the locks that would stay', async () => {
     await fill(1)
     await holdLock()

@@ -8,6 +8,7 @@ import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
 import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 import { logOfLeasedScript } from './golden-leases.ts'
+import { limitsOfRangeDeletes, logOfRangeDeletes } from './golden-range-deletes.ts'
 import { logOfStoreLimits } from './golden-store-limits.ts'
 import { logOfTokenChanges } from './golden-tokens.ts'
 
@@ -22,10 +23,16 @@ it.each([
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },
   { version: 11, log: logOfVersion11, file: 'golden-11.txt' },
   { version: '12, dropped names and raised limits', log: logOfStoreLimits, file: 'golden-store-limits.txt' },
+  {
+    version: '12, range deletes',
+    log: logOfRangeDeletes,
+    file: 'golden-range-deletes.txt',
+    limits: limitsOfRangeDeletes,
+  },
 ])(
   'a fixed log still gives the command bytes, outcomes and digests in its golden file (rule 21): version $version',
-  async ({ log, file }) => {
-    const applied = await applyGoldenLog(log)
+  async ({ log, file, limits }) => {
+    const applied = await applyGoldenLog(log, limits)
     const golden = readFileSync(new URL(file, import.meta.url), 'utf8')
     expect(applied.map(({ line }) => line)).toEqual(golden.trimEnd().split('\n'))
     for (const { command, encoded, outcome, row } of applied) {

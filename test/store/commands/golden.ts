@@ -8,6 +8,7 @@ import {
   outcomeToKeepForRetries,
 } from '../../../src/store/commands/outcome-bytes.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
 import { asWallTime } from '../../../src/store/model/times.ts'
 import {
@@ -124,9 +125,12 @@ type Applied = { command: Command; encoded: Buffer; outcome: Outcome; row: Buffe
  * Applies a golden log. Each resulting `line` has the bytes of the command and of its outcome, and the
  * state's digest after the command.
  */
-export async function applyGoldenLog(log: readonly GoldenStep[]): Promise<readonly Applied[]> {
+export async function applyGoldenLog(
+  log: readonly GoldenStep[],
+  limits = formatLimits,
+): Promise<readonly Applied[]> {
   await using testStates = new TestStates()
-  const machine = await testStates.open(await memory())
+  const machine = await testStates.open(await memory(), { limits })
   const applied: Applied[] = []
   for (const { command, understood, time } of log) {
     machine.understood = understood

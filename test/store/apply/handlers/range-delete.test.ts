@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import type { Command } from '../../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../../src/store/model/features.ts'
 import { formatLimits } from '../../../../src/store/model/limits.ts'
+import { StateLoader } from '../../../../src/store/snapshots/loader.ts'
 import {
   bootstrapRecord,
   bytes,
@@ -12,6 +13,7 @@ import {
   set,
   TestStates,
   tokens,
+  transfer,
   underKey,
 } from '../../../support/state-fixtures.ts'
 
@@ -20,20 +22,20 @@ const range = { type: 'deleteRange', token, store: 'default', prefix: bytes('r/'
 const undoable = { ...range, keepsHistory: true } satisfies Command
 const page = { limit: 1000, maxBytes: 1 << 24 }
 
+function optionsOf(settings: object, limits: object) {
+  const stores = [{ name: 'default', ...settings }]
+  return {
+    bootstrapRecord: { ...bootstrapRecord, stores, commandVersion, valueBytes: 10_000 },
+    limits: { ...formatLimits, ...limits },
+  }
+}
+
 async function open(
   testStates: TestStates,
   settings: object = { history: 600_000 },
   limits = {},
 ): Promise<Machine> {
-  const machine = await testStates.open(await memory(), {
-    bootstrapRecord: {
-      ...bootstrapRecord,
-      stores: [{ name: 'default', ...settings }],
-      commandVersion,
-      valueBytes: 10_000,
-    },
-    limits: { ...formatLimits, ...limits },
-  })
+  const machine = await testStates.open(await memory(), optionsOf(settings, limits))
   machine.understood = commandVersion
   return machine
 }
@@ -81,6 +83,57 @@ it.each([
     expect((await machine.state.reads.list({ store: 'default', ...page })).items).toHaveLength(locks)
   },
 )
+
+describe('a tombstone with a gap for a lock', () => {
+  const keysOf = async ({ state }: Machine) =>
+    (await state.reads.list({ store: 'default', ...page })).items.map(({ key }) =>
+      Buffer.from(key).toString(),
+    )
+
+  it('keeps the lock and hides the rest after a restart and a snapshot, and is then removed', async () => {
+    await using testStates = new TestStates()
+    const options = optionsOf({ history: 600_000 }, { smallRangeKeys: 2 })
+    const level = await memory()
+    const machine = await testStates.open(level, options)
+    machine.understood = commandVersion
+    await machine.run(...fill(5), lock('r/2'), range)
+    const snapshot = await machine.state.copies.snapshot()
+    const received = await memory()
+    const loader = await StateLoader.open({ level: received, expected: snapshot })
+    await transfer(snapshot, loader, 4096)
+    await loader.finish()
+    await machine.state.close()
+    for (const copy of [await level.restartAfterFailedWrite(1), received]) {
+      const next = machine.on((await testStates.open(copy, options)).state)
+      for (const tombstoneCount of [1, 0]) {
+        expect(next.state.garbage.tombstoneCount).toBe(tombstoneCount)
+        expect(await keysOf(next)).toEqual(['r/2/.lock/1'])
+        expect((await readPast(next, 6)).items).toHaveLength(6)
+        await next.run({ type: 'collectRange' })
+      }
+    }
+  })
+})
+
+it("a spared lock still counts against its token's quota, and the deleted keys do not", async () => {
+  await using testStates = new TestStates()
+  const machine = await open(testStates, {}, { smallRangeKeys: 1 })
+  const tenant = {
+    name: 'tenant',
+    hash: 't'.repeat(43),
+    principal: { type: 'component', grants: [{ store: 'default', access: 'read-write', prefix: 'r/' }] },
+    quota: { maxKeys: 3, maxBytes: 1000 },
+  } as const
+  const asTenant = (commands: readonly Command[]) =>
+    commands.map((command) => ({ ...command, token: tenant.hash }) as Command)
+  await machine.run({ type: 'mintToken', token, minted: tenant }, ...asTenant([...fill(2), lock('r/0')]))
+  expect(await machine.run(...asTenant([range, ...fill(3)]))).toMatchObject([
+    { deleted: 2, sparedLocks: 1 },
+    { type: 'set' },
+    { type: 'set' },
+    { code: 'quota-exceeded', limit: 3, used: 3 },
+  ])
+})
 
 describe('keepsHistory', () => {
   it("refuses a delete that needs one byte more than the histories' budget", async () => {
