@@ -80,12 +80,15 @@ function storeRefusal(
     ttl: parseDuration(store.ttl ?? ''),
     history: parseDuration(store.history ?? ''),
   }
+  // A store without its own limit on values reports the cluster's, so only a higher one elsewhere tells them apart.
+  const hasItsOldValueLimit =
+    store.maxValueBytes === before?.maxValueBytes &&
+    stores.some(({ maxValueBytes }) => maxValueBytes > store.maxValueBytes)
   const setting = [...settingNames, 'maxValueBytes' as const].find(
     (key) =>
       after[key] !== before?.[key] &&
       after[key] !== actual[key] &&
-      // The cluster reports its own limit for a store that has none.
-      (key !== 'maxValueBytes' || after[key] !== undefined),
+      (key !== 'maxValueBytes' || after[key] !== undefined || hasItsOldValueLimit),
   )
   return (
     setting &&

@@ -26,13 +26,13 @@ const unchanged: ClusterCatalog = {
   tokens: [admin, cart],
 }
 
-function planOf(after: string, catalog: ClusterCatalog | undefined): Plan {
+function planOf(after: string, catalog: ClusterCatalog | undefined, earlier = before): Plan {
   const situation = situationWith({ directory: { configText: after } })
   const machines = situation.machines.map((machine) => {
-    const [present, wanted] = [before, after].map((text) => setupOf(text, machine.id, {}))
+    const [present, wanted] = [earlier, after].map((text) => setupOf(text, machine.id, {}))
     if (present instanceof Error || wanted instanceof Error || wanted === undefined)
       throw new Error('invalid file')
-    return { ...machine, present, wanted, configText: stamped(before) }
+    return { ...machine, present, wanted, configText: stamped(earlier) }
   })
   return plan({ ...situation, machines, catalog })
 }
@@ -95,6 +95,15 @@ it('refuses to take out a store that exists', () => {
     expect.stringContaining('"trivet store drop carts"'),
   ])
   expect(planOf(after, { stores: [], tokens }).refusals).toEqual([])
+})
+
+it("refuses to take out a store's limit on values until the store follows the cluster's", () => {
+  const earlier = before.replace('60m', '60m, maxValueBytes: 100')
+  const stores = unchanged.stores.with(1, { ...carts, maxValueBytes: 100 })
+  expect(planOf(before, { ...unchanged, stores }, earlier).refusals).toEqual([
+    expect.stringContaining('stores.carts.maxValueBytes'),
+  ])
+  expect(planOf(before, unchanged, earlier).refusals).toEqual([])
 })
 
 it('refuses a misspelt setting, which would match any cluster', () => {
