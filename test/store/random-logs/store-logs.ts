@@ -65,6 +65,15 @@ const ofVersion12 = fc.oneof(
       ([name, maxValueBytes]): Command => ({ type: 'updateStore', token, name, changes: { maxValueBytes } }),
     ),
   size.map((valueBytes): Command => ({ type: 'raiseValueLimit', valueBytes })),
+  fc.tuple(name, store, fc.option(store)).map(
+    ([name, removed, added]): Command => ({
+      type: 'updateToken',
+      token,
+      name,
+      removeStores: [{ store: removed }],
+      ...(added !== null && { addStores: grantsOn(added) }),
+    }),
+  ),
 )
 
 const switchOfVersion: Command = { type: 'expire', records: [], tokens: [] }

@@ -91,6 +91,65 @@ describe('the name of a dropped store (rule 39)', () => {
     expect(await lastOutcome(machine, mint('next', 'shop'), create('shop'))).toEqual(created)
   })
 
+  it("outlasts changes that leave a grant, and ends with the minter's grant, for its tokens and logins too", async () => {
+    const machine = await open()
+    const grants = [{ store: 'shop', access: 'read' }] as const
+    const minter = 'issuer'.padEnd(43, '_')
+    const update = { type: 'updateToken', token, name: 'issuer', removeStores: [{ store: 'shop' }] } as const
+    await machine.run(
+      create('shop'),
+      mint('issuer', 'shop', { principal: { type: 'component', mint: true, grants } }),
+      drop('shop'),
+    )
+    const logIn = (secret: string): Command => ({
+      type: 'logIn',
+      token: minter,
+      name: 'ann',
+      hash: secret.padEnd(43, '_'),
+      grants,
+      ttl: 1000,
+    })
+    const changes: Command[] = [
+      { ...update, addStores: grants },
+      logIn('first'),
+      logIn('second'),
+      { ...mint('minted', 'shop'), token: minter } as Command,
+      { type: 'rotateToken', token, name: 'issuer', hash: 'rotated'.padEnd(43, '_'), overlap: 1000 },
+    ]
+    for (const change of changes)
+      expect(await machine.run(change, create('shop'))).toEqual([
+        expect.not.objectContaining({ type: 'refused' }),
+        refusal,
+      ])
+    expect(await machine.run(update, create('shop'))).toEqual([{ type: 'tokenUpdated' }, created])
+    expect(await machine.rowCount()).toBe(0)
+  })
+
+  it("outlasts the end of a rotation's overlap, which takes the token's row out and puts it back", async () => {
+    const machine = await open()
+    await machine.run(create('shop'), mint('first', 'shop'), drop('shop'))
+    await machine.run({
+      type: 'rotateToken',
+      token,
+      name: 'first',
+      hash: 'new'.padEnd(43, '_'),
+      overlap: 100,
+    })
+    const hash = 'first'.padEnd(43, '_')
+    await machine.runAt(machine.state.time + 100, { type: 'expire', records: [], tokens: [hash] })
+    expect(await lastOutcome(machine, create('shop'))).toEqual(refusal)
+  })
+
+  it('outlasts a restart', async () => {
+    const level = await memory()
+    const options = { bootstrapRecord: { ...bootstrapRecord, commandVersion: 12 } }
+    const before = await testStates.open(level, options)
+    await before.run(drop('sessions'))
+    await before.state.close()
+    const { state } = await testStates.open(await level.restart(), options)
+    expect(await lastOutcome(before.on(state), create('sessions'))).toEqual(refusal)
+  })
+
   it('is not remembered below command version 12', async () => {
     const machine = await open({ commandVersion: 11 })
     expect(await lastOutcome(machine, drop('sessions'), create('sessions'))).toEqual(created)
@@ -130,6 +189,8 @@ describe('a restore', () => {
     await restore(source, target)
     expect(target.state.catalog.storeNames()).toEqual(['default'])
     expect(await target.run(create('sessions'), create('new'))).toEqual([refusal, refusal])
+    await target.run({ ...create('sessions'), keepGrants: true })
+    expect(await lastOutcome(target, drop('sessions'), create('sessions'))).toEqual(refusal)
   })
 
   it("keeps the cluster's dropped names, except those of restored stores and those that lose their grants", async () => {
