@@ -35,7 +35,12 @@ import {
   mayHaveChanged,
   prefetchFirstChanges,
 } from './key-changes.ts'
-import { nextIndexReadSize, readExistingOrChangedKeys, readKeysWithIndexedChanges } from './key-pages.ts'
+import {
+  nextIndexReadSize,
+  readExistingOrChangedKeys,
+  readKeysWithIndexedChanges,
+  readScatteredKeys,
+} from './key-pages.ts'
 
 type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly last: FoundChange | undefined }
 
@@ -53,6 +58,10 @@ type KeyAuthorship = {
   isSharedByOthers: boolean
   throughRevision: number
 }
+
+/** Listed keys count as scattered if a scan meets more than this many keys for each of them. */
+const maxScannedKeysPerListedKey = 4
+const scatteredKeysPerRead = 256
 
 export async function readChangedKeys(
   runInView: HistoryViewRunner,
@@ -102,6 +111,7 @@ class ChangedKeysReader {
   /** How many rows of the history's per-key index the next read fetches, and how many current records. */
   #indexRowsPerRead = 256
   #recordsPerRead = 256
+  #areListedKeysScattered = false
   /** The key that the next read must continue with, because it has more changes than one read can examine. */
   #partlyExaminedKey: { readonly rowKey: Buffer; readonly authorship: KeyAuthorship } | undefined
 
@@ -164,6 +174,11 @@ class ChangedKeysReader {
     }
     const listedKeys = this.#remainingListedKeys()
     if (listedKeys?.length === 0) return { keys: [], lastCoveredKey: undefined }
+    if (listedKeys !== undefined && this.#areListedKeysScattered) {
+      const rowKeys = listedKeys.slice(0, scatteredKeysPerRead).map((key) => this.#rowKeyOf(key))
+      const keys = await readScatteredKeys(view, rowKeys, this.#afterRevision)
+      return { keys, lastCoveredKey: rowKeys.length < listedKeys.length ? rowKeys.at(-1) : undefined }
+    }
     const range = this.#remainingRange(listedKeys)
     const canUseIndexAlone =
       this.#query.deleted === true && overlappingTombstones(view.tombstones, range).length === 0
@@ -172,13 +187,12 @@ class ChangedKeysReader {
       range,
       options,
     )
-    // Each read begins at the next listed key. The reads shrink if they find few listed keys, so scattered
-    // keys cost one seek each, and neighbours share a scan.
     const listedNames = listedKeys && new Set(listedKeys.map((key) => rowName(asBuffer(key))))
     const keys = page.keys.filter(
       ({ rowKey }) => listedNames?.has(rowName(asBuffer(this.#clientKeyOf(rowKey)))) ?? true,
     )
-    this.#indexRowsPerRead = nextIndexReadSize(Math.min(page.indexedKeyCount, keys.length))
+    this.#areListedKeysScattered = page.keys.length > maxScannedKeysPerListedKey * keys.length
+    this.#indexRowsPerRead = nextIndexReadSize(page.indexedKeyCount)
     this.#recordsPerRead = Math.min(1000, 2 * Math.max(4, keys.length))
     return { keys, lastCoveredKey: page.lastCoveredKey }
   }
@@ -294,15 +308,18 @@ class ChangedKeysReader {
     return keyOfRecord(rowKey).subarray(this.#keyPrefix.prefix.length)
   }
 
+  #rowKeyOf(clientKey: Uint8Array): Buffer {
+    return recordKey(this.#keyPrefix.store, Buffer.concat([this.#keyPrefix.prefix, clientKey]))
+  }
+
   #remainingRange(listedKeys: readonly Uint8Array[] | undefined): RecordRange {
     const { store, prefix: namespace } = this.#keyPrefix
     const { key, prefix = new Uint8Array() } = this.#query
-    const rowKeyOf = (key: Uint8Array) => recordKey(store, Buffer.concat([namespace, key]))
-    const rowKeyAfter = (key: Uint8Array | undefined) => key && successorOf(rowKeyOf(key))
+    const rowKeyAfter = (key: Uint8Array | undefined) => key && successorOf(this.#rowKeyOf(key))
     const firstListedKey = listedKeys?.[0]
     return narrowRange(
       recordRangeWithPrefix(store, Buffer.concat([namespace, key ?? prefix])),
-      firstListedKey ? rowKeyOf(firstListedKey) : rowKeyAfter(this.lastExaminedKey),
+      firstListedKey ? this.#rowKeyOf(firstListedKey) : rowKeyAfter(this.lastExaminedKey),
       rowKeyAfter(listedKeys?.at(-1) ?? key),
     )
   }

@@ -177,6 +177,6 @@ export async function recordAt(
   return change === undefined ? key.record : change.before
 }
 
-function indexRangeAfter(rowKey: Buffer, revision: number): RowRange {
+export function indexRangeAfter(rowKey: Buffer, revision: number): RowRange {
   return { gt: changeIndexKey(rowKey, revision), lte: changeIndexKey(rowKey, maxRevision) }
 }

@@ -8,7 +8,7 @@ import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { recordKey } from '../rows/row-keys.ts'
 import type { HistoryView } from './history-view.ts'
-import type { HistoryKey } from './key-changes.ts'
+import { awaitAllReads, type HistoryKey, indexRangeAfter, maxConcurrentKeyLookups } from './key-changes.ts'
 
 type KeyPage = {
   /**
@@ -75,6 +75,26 @@ export async function readKeysWithIndexedChanges(
     ...page,
     keys: changedKeys.map((key, at) => ({ ...key, ...view.keyStateOf(key.rowKey, records[at]) })),
   }
+}
+
+/** Reads these keys with one seek each, which is cheaper than a scan if many other keys lie between them. */
+export async function readScatteredKeys(
+  view: HistoryView,
+  rowKeys: readonly Buffer[],
+  afterRevision: number,
+): Promise<HistoryKey[]> {
+  const records = await view.readCurrentRecords(rowKeys)
+  const states = rowKeys.map((rowKey, at) => view.keyStateOf(rowKey, records[at]))
+  const keys: HistoryKey[] = []
+  for (let from = 0; from < states.length; from += maxConcurrentKeyLookups) {
+    const reads = states.slice(from, from + maxConcurrentKeyLookups).map(async (state) => {
+      const range = indexRangeAfter(state.rowKey, afterRevision)
+      const { rows, isEnd } = await view.readRows(range, nextIndexReadSize(1))
+      return { ...state, indexRows: isEnd ? rows : undefined }
+    })
+    keys.push(...(await awaitAllReads(reads)))
+  }
+  return keys
 }
 
 /** Reads a page of keys from the index `historyChanges` alone, so the keys have no records yet. */

@@ -201,6 +201,23 @@ it(
   }),
 )
 
+it(
+  'follows transactions to keys that lie far apart, whether these were created, overwritten or deleted',
+  play(async ({ store, bot }) => {
+    const keys = numbered('z/', 2400)
+    const to = await write(store, keys, 'good')
+    const before = await texts(store)
+    const scattered = keys.filter((_, at) => at % 8 === 0)
+    await write(bot, ['a/1', 'z/001001+', ...scattered], 'bad')
+    await bot.deleteMany(['a/1', ...scattered.slice(100, 200)])
+    await bot.deleteRange({ prefix: 'z/00239' })
+    for (let count = 0; count < 10; count += 1) await write(bot, ['a/2', 'z/002000'], `${count}`)
+    // The first page has only the keys under `a/`.
+    const onProgress = async () => expect(await texts(store)).toEqual(before)
+    await store.revert({ prefix: ['a/', 'z/'], to, onProgress })
+  }),
+)
+
 it.each([
   { count: 1000, bytes: 1, inSteps: undefined },
   { count: 1001, bytes: 1, inSteps: true },
