@@ -111,7 +111,9 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
   // revert then runs as a dry run, only to list the skipped keys.
   const dryRun = plannedWriteCount === 0
   const result = await revert(store, { ...flags, to, asOf, dryRun }, async (keys, counts) => {
-    await printActions(keys.filter((keyAction) => needsAttention(keyAction) || keyAction.keepsEarlierChanges))
+    await printActions(
+      keys.filter((key) => needsAttention({ reason: skipCauseOf(key) }) || key.keepsEarlierChanges),
+    )
     if (plannedWriteCount > 1000)
       progress.show(
         `reverted ${keysText(writtenKeyCountOf(counts))}`,

@@ -18,6 +18,15 @@ export const groupLimits = { writes: 200_000, keyBytes: 64 * 1024 * 1024 } as co
 /** After this many writes, the search finishes only its first group, and the page ends before the others. */
 const writesPerPage = 20_000
 
+/** One page writes no more keys than this in transactions, so the search ends once it has found as many. */
+export const keysPerPage = 4 * operationLimits.operations
+
+/**
+ * The shares of a request's time after which the search finishes only its first group, and after which it gives
+ * up. The rest is for reading and writing the groups, or for the refusal to reach the client.
+ */
+const timeShares = { endPage: 0.25, giveUp: 0.9 }
+
 /** The most revisions or writes that one step of the search follows. */
 const stepSize = operationLimits.operations
 
@@ -91,15 +100,21 @@ export class GroupSearch {
   async groupsOf(rows: readonly ChangedKeyRow[]): Promise<Group[]> {
     const seeds = rows.flatMap(({ key }) => this.#memberByName.get(nameOf(key)) ?? [])
     const seedGroups = seeds.map((member) => this.#join(emptyGroup(), member))
+    const { context, permit } = this.#revert
+    const startedAt = context.clock.monotonic()
     for (;;) {
       const groups = seedGroups.map(rootOf)
       const firstOpenIndex = groups.findIndex(isOpen)
       if (firstOpenIndex === -1) return groups
-      const { context, permit } = this.#revert
-      const isLate = context.clock.monotonic() > permit.deadline
-      const isFull = this.#writeCount > writesPerPage
-      if (firstOpenIndex > 0 && (isFull || isLate)) return groups.slice(0, firstOpenIndex)
-      if (isLate) throw tooLargeError('too many keys to check in time: allow a longer timeout, or')
+      const foundGroups = groups.slice(0, firstOpenIndex)
+      const foundKeyCount = [...new Set(foundGroups)].reduce((sum, { members }) => sum + members.length, 0)
+      const hasUsed = (share: number) =>
+        context.clock.monotonic() - startedAt > share * (permit.deadline - startedAt)
+      const isFull =
+        foundKeyCount >= keysPerPage || this.#writeCount > writesPerPage || hasUsed(timeShares.endPage)
+      if (firstOpenIndex > 0 && isFull) return foundGroups
+      if (hasUsed(timeShares.giveUp))
+        throw tooLargeError('too many keys to check in time: allow a longer timeout, or')
       await this.#step([...new Set(isFull ? groups.slice(0, 1) : groups)])
     }
   }

@@ -141,7 +141,10 @@ function planKey(
   const isRightlyGone = currentItem === undefined && !isPurged && shouldBeGone
   // A later transaction holds the key's group back, even if it has left the earlier value. A transfer out of an
   // account can cancel a transfer into it, and undoing only the other half of the first would lose money.
-  const isInLaterTransaction = historyRow.isSharedByOthers || (historyRow.sharedRevisions?.at(-1) ?? 0) > asOf
+  // A change after the read of the history may be such a transaction.
+  const hasUnreadChange = currentItem?.revision !== historyRow.current?.revision
+  const isInLaterTransaction =
+    hasUnreadChange || historyRow.isSharedByOthers || (historyRow.sharedRevisions?.at(-1) ?? 0) > asOf
   if ((hasWantedContent || isRightlyGone) && last.revision > asOf && last.by === permit.token.name) {
     // This token has written the key after the revert began: with its transaction on an earlier page, or in an
     // attempt whose response was lost. Report the key as reverted, so that the client's counts are right.
@@ -166,7 +169,7 @@ function planKey(
     reason = 'changed'
   // The key has changed between the read of its history and the read of its value. Skip it as `changed`. The
   // report names no author, because the history that was read does not have this change yet.
-  if (reason === undefined && currentItem?.revision !== historyRow.current?.revision)
+  if (reason === undefined && hasUnreadChange)
     return planned('stays', planKeyRewrite(permit, keyToRewrite, 'changed'))
   if (last.revision > asOf || historyRow.changedByOthers) reason ??= 'changed'
   const { reportedAction, write } = planKeyRewrite(permit, keyToRewrite, reason)

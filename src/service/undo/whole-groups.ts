@@ -10,6 +10,7 @@ import {
   GroupSearch,
   type KeptWrite,
   keyOf,
+  keysPerPage,
   type Member,
   nameOf,
   tyingRevisionsOf,
@@ -19,7 +20,7 @@ import { type PlannedKey, planKeys, type Revert, readListedKeys } from './revert
 import { type KeyRewritePlan, type PlannedWrite, quotaUsageOf } from './rewriter.ts'
 
 /** A page ends before the group with which its transactions would exceed this many keys or bytes. */
-const maxPerPage = { keys: 4 * operationLimits.operations, bytes: operationLimits.bodyBytes }
+const maxPerPage = { keys: keysPerPage, bytes: operationLimits.bodyBytes }
 
 type Decision = Verdict | { readonly type: 'write'; readonly write: PlannedWrite }
 

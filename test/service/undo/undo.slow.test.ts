@@ -14,6 +14,7 @@ import {
   type Store,
 } from '../../../src/sdk/index.ts'
 import { createService } from '../../../src/service/service.ts'
+import type { RevertRequest } from '../../../src/service/undo/revert-cursor.ts'
 import { compareKeys, executeRewrites, planKeyRewrite } from '../../../src/service/undo/rewriter.ts'
 import { asWallTime } from '../../../src/store/model/times.ts'
 import { encodeBackup } from '../../../src/store/snapshots/backup-format.ts'
@@ -182,6 +183,68 @@ describe('a revert', () => {
       expect(await texts()).toEqual({ a: 'later', b: 'later', c: 'later', d: 'good', e: last })
     },
   )
+
+  /**
+   * Reverts one page with a timeout of 60 s, in a service of its own. `afterRead` runs after each read of changed
+   * keys. Only those reads take time, as much as `readTimesMs` says.
+   */
+  async function revertPage(
+    request: RevertRequest,
+    { afterRead, readTimesMs = [] }: { afterRead?: (keyCount: number) => unknown; readTimesMs?: number[] },
+  ) {
+    let now = realClock.monotonic()
+    const clock = { ...realClock, monotonic: () => now }
+    const { auth, history, undo, budget } = createService({ node: nodes.cluster.node('n1'), limits, clock })
+    const changedKeys = history.changedKeys.bind(history)
+    history.changedKeys = async (...parameters) => {
+      const page = await changedKeys(...parameters)
+      await afterRead?.(page.keys.length)
+      now += readTimesMs.shift() ?? 0
+      return page
+    }
+    const target = { store: store.name, access: 'read' } as const
+    const permit = await auth.authorize({
+      tokenHash: hashOf(token),
+      mode: 'read',
+      target,
+      deadline: now + 60_000,
+    })
+    return undo.revert(permit, request, budget.answers.reservation(permit.tokenHash))
+  }
+
+  it('a revert is held back by a transaction that restores one key while the revert reads it (rule 38)', async () => {
+    const to = String(await setAll('abc', '0'))
+    await bot.setMany(Object.entries({ a: '1', b: '-1' }))
+    const races = [() => store.setMany(Object.entries({ a: '0', c: '1' }))]
+    const { keys } = await revertPage({ all: true, to, by: 'bot' }, { afterRead: () => races.pop()?.() })
+    expect(await texts()).toEqual({ a: '0', b: '-1', c: '1' })
+    expect(keys).toMatchObject([{ key: 'b', tie: 'tied', tiedTo: 'a' }])
+  })
+
+  it('a page of a revert searches no more transactions than it can write, or has time for', async () => {
+    const request = { all: true, to: String(await setAll('a', '')), dryRun: true }
+    for (let group = 10; group < 24; group += 1)
+      await bot.setMany(Array.from({ length: 500 }, (_, at) => [`k/${1000 + at}/${group}`, ''] as const))
+    let readCount = 0
+    const { keys } = await revertPage(request, { afterRead: (keyCount) => (readCount += keyCount) })
+    expect(keys).toHaveLength(8)
+    expect(readCount).toBeLessThan(1000 + 2 * 8 * 500)
+    expect((await revertPage(request, { readTimesMs: [0, 20_000] })).keys).toHaveLength(2)
+  })
+
+  it('a revert that cannot check a range delete in time names the way on before its deadline', async () => {
+    await store.setMany(
+      Array.from({ length: 2100 }, (_, at) => [`k/${at}`, ''] as const),
+      { atomic: false },
+    )
+    const { revision } = await bot.deleteRange({ prefix: 'k/' })
+    const page = revertPage({ all: true, to: String(revision - 1) }, { readTimesMs: [0, 55_000] })
+    await expect(page).rejects.toMatchObject({
+      code: 'range-too-large',
+      message: expect.stringContaining('allow a longer timeout'),
+    })
+    expect((await store.count()).count).toBe(0)
+  })
 
   it("a revert of one token's changes keeps the writes of every other token (rule 38)", async () => {
     const to = await setAll('abcde', 'first')

@@ -23,7 +23,7 @@ export function RevertDialog({
   readonly initialFields: RevertFields
   readonly close: () => void
 }) {
-  const { client, me } = useSession()
+  const { revertClient: client, me } = useSession()
   const [prefix, setPrefix] = useState(initialFields.prefix)
   const [to, setTo] = useState(initialFields.to)
   const [by, setBy] = useState(initialFields.by)
