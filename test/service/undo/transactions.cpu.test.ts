@@ -96,8 +96,10 @@ it.each<[string, (scene: Scene) => Promise<unknown>]>([
     const to = await write(scene.store, 'ab', 'good')
     await write(scene.bot, 'ab', 'bad')
     await spoil(scene)
-    const { keys } = await revert(scene.store, { all: true, to, by: 'bot' })
-    expect([keys.at(-1), await scene.store.getText('b')]).toEqual([held('b', 'tied', 'a'), 'bad'])
+    for (const dryRun of [true, false]) {
+      const { keys } = await revert(scene.store, { all: true, to, by: 'bot', dryRun })
+      expect([keys.at(-1), await scene.store.getText('b')]).toEqual([held('b', 'tied', 'a'), 'bad'])
+    }
   })(),
 )
 
@@ -248,6 +250,31 @@ it(
         created: 0,
         skipped: { changed: 1, tied: 2499 },
       })
+  }),
+)
+
+it(
+  'writes no key of a large group that exceeds the quota, or whose last key was purged',
+  play(async ({ admin, store, bot }) => {
+    for (const key of 'abcdefgh') await store.set(key, Buffer.alloc(1024 * 1024))
+    const to = (await bot.deleteMany([...'abcdefgh'])).revision - 1
+    await admin.updateStore('kept', { maxKeys: 7 })
+    expect(await store.revert({ all: true, to })).toMatchObject({ skipped: { 'quota-exceeded': 8 } })
+    await admin.updateStore('kept', { maxKeys: 8 })
+    await store.purgeHistory('h')
+    expect(await store.revert({ all: true, to })).toMatchObject({ skipped: { purged: 1, tied: 7 } })
+  }),
+)
+
+it(
+  'reverts a range delete that has spared a lock, and has met an expired key',
+  play(async ({ store, bot }) => {
+    await write(store, ['k/1', 'k/2'], 'good')
+    await using _lock = await store.lock('k/1')
+    await store.set('k/short', '', { ttl: '10ms' })
+    await delay(20)
+    const { revision } = await bot.deleteRange({ prefix: 'k/' })
+    expect((await store.revert({ prefix: 'k/', to: revision - 1, by: 'bot' })).created).toBe(2)
   }),
 )
 

@@ -190,17 +190,30 @@ describe('a revert', () => {
    */
   async function revertPage(
     request: RevertRequest,
-    { afterRead, readTimesMs = [] }: { afterRead?: (keyCount: number) => unknown; readTimesMs?: number[] },
+    {
+      afterRead,
+      beforeWrite,
+      readTimesMs = [],
+    }: { afterRead?: (keyCount: number) => unknown; beforeWrite?: () => unknown; readTimesMs?: number[] },
   ) {
     let now = realClock.monotonic()
     const clock = { ...realClock, monotonic: () => now }
-    const { auth, history, undo, budget } = createService({ node: nodes.cluster.node('n1'), limits, clock })
+    const { auth, history, writes, undo, budget } = createService({
+      node: nodes.cluster.node('n1'),
+      limits,
+      clock,
+    })
     const changedKeys = history.changedKeys.bind(history)
     history.changedKeys = async (...parameters) => {
       const page = await changedKeys(...parameters)
       await afterRead?.(page.keys.length)
       now += readTimesMs.shift() ?? 0
       return page
+    }
+    const executeCommands = writes.executeCommands.bind(writes)
+    writes.executeCommands = async (...parameters) => {
+      await beforeWrite?.()
+      return executeCommands(...parameters)
     }
     const target = { store: store.name, access: 'read' } as const
     const permit = await auth.authorize({
@@ -219,6 +232,27 @@ describe('a revert', () => {
     const { keys } = await revertPage({ all: true, to, by: 'bot' }, { afterRead: () => races.pop()?.() })
     expect(await texts()).toEqual({ a: '0', b: '-1', c: '1' })
     expect(keys).toMatchObject([{ key: 'b', tie: 'tied', tiedTo: 'a' }])
+  })
+
+  it('a revert writes no key of a transaction whose last key changes just before the write (rule 38)', async () => {
+    const to = String(await setAll('abc', 'good'))
+    await setAll('abc', 'bad', bot)
+    const { keys } = await revertPage({ all: true, to }, { beforeWrite: () => bot.set('c', 'later') })
+    expect(await texts()).toEqual({ a: 'bad', b: 'bad', c: 'later' })
+    expect(keys.map(({ tiedTo }) => tiedTo)).toEqual(['c', 'c', undefined])
+  })
+
+  it('the SDK does not revert at an older node, which would split transactions', async () => {
+    const refusal = { code: 'invalid-request', field: 'independentKeys', detail: 'unknown parameter' }
+    const olderNode: Fetch = async (url, init) =>
+      String(url).includes('independentKeys')
+        ? Response.json(refusal, { status: 400, headers: { 'Content-Type': 'application/problem+json' } })
+        : fetch(url, init)
+    const to = await setAll('ab', 'good')
+    const client = clientOf(token, { fetch: olderNode })
+    await expect(client.store(store.name).revert({ all: true, to })).rejects.toThrow(
+      'connect to an upgraded node',
+    )
   })
 
   it('a page of a revert searches no more transactions than it can write, or has time for', async () => {
