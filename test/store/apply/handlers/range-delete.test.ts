@@ -16,6 +16,7 @@ import {
   transfer,
   underKey,
 } from '../../../support/state-fixtures.ts'
+import { transaction } from '../../random-logs/logs.ts'
 
 const token = tokens.admin.hash
 const range = { type: 'deleteRange', token, store: 'default', prefix: bytes('r/') } satisfies Command
@@ -85,11 +86,6 @@ it.each([
 )
 
 describe('a tombstone with a gap for a lock', () => {
-  const keysOf = async ({ state }: Machine) =>
-    (await state.reads.list({ store: 'default', ...page })).items.map(({ key }) =>
-      Buffer.from(key).toString(),
-    )
-
   it('keeps the lock and hides the rest after a restart and a snapshot, and is then removed', async () => {
     await using testStates = new TestStates()
     const options = optionsOf({ history: 600_000 }, { smallRangeKeys: 2 })
@@ -133,6 +129,18 @@ it("a spared lock still counts against its token's quota, and the deleted keys d
     { type: 'set' },
     { code: 'quota-exceeded', limit: 3, used: 3 },
   ])
+})
+
+it('a large delete in a transaction spares a lock that the transaction reads, and one that it does not', async () => {
+  await using testStates = new TestStates()
+  const machine = await open(testStates, {}, { smallRangeKeys: 2 })
+  const { store, prefix } = range
+  const operations = [
+    { type: 'head', store, key: bytes('r/1/.lock/1') },
+    { type: 'deletePrefix', store, prefix },
+  ] as const
+  await machine.run(...fill(5), lock('r/1'), lock('r/3'), { ...transaction([], operations), token })
+  expect(await keysOf(machine)).toEqual(['r/1/.lock/1', 'r/3/.lock/1'])
 })
 
 describe('keepsHistory', () => {
@@ -191,4 +199,9 @@ describe('keepsHistory', () => {
 
 async function readPast({ state }: Machine, revision: number) {
   return state.reads.readHistory({ type: 'list', store: 'default', at: { revision }, ...page })
+}
+
+async function keysOf({ state }: Machine): Promise<string[]> {
+  const { items } = await state.reads.list({ store: 'default', ...page })
+  return items.map(({ key }) => Buffer.from(key).toString())
 }
