@@ -50,7 +50,7 @@ export const skipDescriptions: Readonly<Record<SkipCause, string>> = {
   leased: 'belongs to a lease or lock',
   purged: 'its earlier value was purged',
   'value-too-large': 'too large for the store',
-  'quota-exceeded': "over the store's quota",
+  'quota-exceeded': 'over a quota',
   tied: 'written together with a key that stays',
   outside: 'written together with a key outside this revert',
   split: 'left out of a transaction that was reverted in steps',
