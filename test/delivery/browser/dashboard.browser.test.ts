@@ -93,10 +93,13 @@ describe('the dashboard', () => {
     // The browser's list of requests includes the link's fragment, which is never sent to a server.
     expect(asked.filter(({ url }) => url.split('#')[0]?.includes(token))).toEqual([])
     // Browsers log failed requests to the console. Expected are 401 for a revoked token, 412 for a conflict,
-    // 503 without a leader, and 404 for the store `brief`, which was dropped while a page showed it.
+    // 503 without a leader, and 404 for the stores that were dropped while a page showed them.
     // The poll of the usage may time out when the quorum is lost.
-    const expected = /status of (401|412|503)|status of 504 .*\/v1\/usage|status of 404 .*\/stores\/brief\//
-    expect(complaints.filter((text) => !expected.test(text))).toEqual([])
+    const expected =
+      /status of (401|412|503)|status of 504 .*\/v1\/usage|status of 404 .*\/stores\/(brief|short|held)\//
+    // Two steps provoke refusals: of a delete that the history cannot keep, and of a lower limit on values.
+    const provoked = /status of 40[09] .*(keepHistory=true|\/stores\/reused)$/
+    expect(complaints.filter((text) => !expected.test(text) && !provoked.test(text))).toEqual([])
   })
 })
 

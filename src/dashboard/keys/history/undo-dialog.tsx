@@ -213,7 +213,8 @@ function ReportView({
             {formatCount(count, 'key')} {isDryRun && 'will be '}
             {label}
           </summary>
-          <ul>
+          {/* A long list scrolls, so it must be focusable by keyboard. */}
+          <ul tabIndex={count > 5 ? 0 : undefined}>
             {exampleKeyActions
               .filter((keyAction) => kindOf(keyAction) === kind)
               .map(({ key, by, tiedTo, keepsEarlierChanges }) => (
