@@ -46,8 +46,12 @@ function* restFacts(document: Json): Generator<string> {
     for (const [method, { parameters, requestBody, responses }] of entriesOf(operations)) {
       const route = `${method.toUpperCase()} ${path}`
       yield route
-      for (const [, parameter] of entriesOf(parameters))
-        yield* schemaFacts(parameter['schema'], `${route} ${parameter['in']} ${parameter['name']}`)
+      for (const [, parameter] of entriesOf(parameters)) {
+        const at = `${route} ${parameter['in']} ${parameter['name']}`
+        yield* schemaFacts(parameter['schema'], at)
+        // A parameter that may be repeated may also be given once.
+        yield* schemaFacts(parameter['schema']?.['items'], at)
+      }
       // Only successful responses are listed, because all errors share one schema, which has the error codes.
       const successes = entriesOf(responses).filter(([status]) => status < '400')
       for (const [what, body] of [['body', requestBody] as const, ...successes]) {
