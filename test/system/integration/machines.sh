@@ -20,6 +20,7 @@ pack() {
 unit() { sed -n "s/^$1=//p" "$MACHINE/etc/systemd/system/trivet.service" | there "$(basename "$MACHINE")"; }
 
 start() {
+  for name in $(unit StateDirectory); do mkdir -p "$MACHINE/var/lib/$name"; done
   cd "$(unit WorkingDirectory)"
   # A service inherits no environment variables from the operator's shell.
   unset TRIVET_ENDPOINTS TRIVET_CA TRIVET_TOKEN
