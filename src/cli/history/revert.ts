@@ -2,6 +2,7 @@
 // the history.
 
 import { type Command, Option } from 'commander'
+import { TrivetError } from '../../protocol/errors.ts'
 import { inStepsDescription, type KeyAction, skipCauseOf } from '../../protocol/undo.ts'
 import type { RevertOptions, RevertResult } from '../../sdk/model/undo-types.ts'
 import type { Store } from '../../sdk/store.ts'
@@ -121,6 +122,11 @@ async function planAndRevert(store: Store, flags: Flags, progress: ProgressBar):
       )
   })
   progress.end()
+  if (dryRun && writtenKeyCountOf(result) > 0)
+    throw new TrivetError(
+      'condition-failed',
+      'Nothing was written, because keys have changed or expired since the plan: run the revert again',
+    )
   print(flags, { ...result, dryRun: false }, summaryOf(result, { dryRun: false }))
   failIfSkipsNeedAttention(result)
 }
