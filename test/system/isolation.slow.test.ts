@@ -166,21 +166,6 @@ describe('weaker calls', () => {
     expect(await Array.fromAsync(store.getKeys())).toEqual(['seat/mine', 'seat/rival'])
   })
 
-  it('a typed deleteRange misses a key that is created after its listing, and deletes a key that has changed', async () => {
-    await rival.set('a', '1')
-    await using interrupted = connectTo(endpoint, {
-      fetch: async (url, init) => {
-        const response = await fetch(url, init)
-        if (!String(url).includes('/keys')) return response
-        const listing = await response.arrayBuffer()
-        await both('2')
-        return new Response(listing, response)
-      },
-    })
-    await interrupted.store('default').typed(z.number()).deleteRange({ all: true })
-    expect(await Array.fromAsync(store.getKeys())).toEqual(['z'])
-  })
-
   it.each([
     ['lengthens a TTL in a store with history is no conflict', '2h', '1h', 1],
     ['shortens a TTL in a store with history is a conflict', '1m', '1h', 2],

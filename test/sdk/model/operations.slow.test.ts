@@ -180,10 +180,10 @@ describe('a range that is too large to be deleted at once', () => {
     expect(await store.existsMany(['a/0', 'b'])).toEqual([false, true])
   })
 
-  it.each<[string, number | undefined, (store: Store) => Pick<Store, 'deleteRange'>]>([
+  it.each<[string, number, (store: Store) => Pick<Store, 'deleteRange'>]>([
     ['in smaller ranges', 2000, (store) => store],
     ['key by key', 100_000, (store) => store],
-    ['through a typed store', undefined, (store) => store.typed(z.string())],
+    ['through a typed store', 2000, (store) => store.typed(z.string())],
   ])(
     'a delete %s has the outcome none only if it is refused before its first part',
     async (_, limit, viewOf) => {
@@ -198,7 +198,7 @@ describe('a range that is too large to be deleted at once', () => {
           token: 'secret',
           async fetch(url, request) {
             if (request.method === 'GET' || url.endsWith('/sessions')) return fetch(url, request)
-            if (url.endsWith('?prefix=a%2F'))
+            if (/\?prefix=a%2F(&locks=spare)?$/.test(url))
               return Response.json({ code: 'range-too-large', limit }, { status: 413 })
             if ((await store.count()).count > refusedFrom) return fetch(url, request)
             return Response.json({ code: 'overloaded' }, { status: 429, headers: { 'retry-after': '60' } })

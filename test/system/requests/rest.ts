@@ -28,7 +28,14 @@ function settings(draw: Draw) {
     historyBytes: setting(() => draw.number(4096, 2 ** 48)),
     maxBytes: setting(() => draw.number(20, 2 ** 48)),
     maxKeys: setting(() => draw.number(1, 2 ** 48)),
+    maxValueBytes: setting(() => draw.number(9, limits.value)),
   }
+}
+
+function quota(draw: Draw) {
+  return draw.maybe(() =>
+    draw.fields({ maxKeys: draw.number(5, 10_000), maxBytes: draw.number(500, 2 ** 48) }),
+  )
 }
 
 function expiry(draw: Draw) {
@@ -235,7 +242,11 @@ const dataRoutes: readonly Route[] = [
     method: 'DELETE',
     route: keys,
     params: { store: draw.store() },
-    query: draw.happens(0.1) ? { all: flag(draw) } : range(draw),
+    query: {
+      ...(draw.happens(0.1) ? { all: flag(draw) } : range(draw)),
+      keepHistory: draw.maybe(() => flag(draw)),
+      locks: draw.maybe(() => draw.text('spare', 5)),
+    },
     headers: writing(draw, context),
   }),
   (draw) => {
@@ -266,7 +277,7 @@ function principal(draw: Draw): Record<string, unknown> {
   return draw.pick([
     { [draw.pick(['admin', 'monitor', 'backup'])]: true },
     { app: draw.text('extra', 128), [draw.pick(['user', 'bot'])]: draw.text('ann', 128) },
-    { stores: draw.list(1000, grant), mint: draw.maybe(() => true) },
+    { stores: draw.list(1000, grant), mint: draw.maybe(() => true), quota: quota(draw) },
   ])
 }
 
@@ -350,6 +361,7 @@ const adminRoutes: readonly Route[] = [
         ttl: draw.maybe(() => draw.duration(), 0.5),
         ...draw.maybe(() => settings(draw), 0.5),
         maxValueBytes: draw.maybe(() => draw.number(9, limits.value), 0.5),
+        keepGrants: draw.maybe(() => true),
       },
       writing(draw, context),
     ),
@@ -377,7 +389,8 @@ const adminRoutes: readonly Route[] = [
   (draw) => ({
     ...post(draw, '/v1/tokens/{name}', {
       ttl: draw.maybe(() => draw.duration(), 0.8),
-      stores: draw.maybe(() => [name(draw)], 0.5),
+      [draw.pick(['stores', 'addStores', 'removeStores'])]: draw.maybe(() => [name(draw)], 0.7),
+      quota: quota(draw),
     }),
     method: 'PATCH',
     params: { name: name(draw) },
