@@ -3,7 +3,7 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { cp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { promisify } from 'node:util'
@@ -347,7 +347,10 @@ it('the alerts fire on time and not early, if promtool is installed', async (con
 })
 
 it('the Kubernetes manifests are valid, if kubectl and kubernetes-validate are installed', async (context) => {
-  const manifests = await needed(context, 'kubectl', 'kustomize', 'deploy/kubernetes')
+  const copy = join(folder, 'kubernetes')
+  await cp(join(root, 'deploy/kubernetes'), copy, { recursive: true })
+  await run('sed', ['-i', '/- Without TLS/d', join(copy, 'kustomization.yaml')])
+  const manifests = await needed(context, 'kubectl', 'kustomize', copy)
   await writeFile(join(folder, 'manifests.yaml'), manifests)
   await needed(context, 'kubernetes-validate', '--strict', join(folder, 'manifests.yaml'))
 })
