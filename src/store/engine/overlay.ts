@@ -47,6 +47,9 @@ export type RowContent = { readonly value: Uint8Array | undefined }
  */
 export type PreviousHash = { readonly hash: RowHash | undefined }
 
+/** `value` is undefined for a delete. */
+type PutObserver = (name: string, value: Uint8Array | DeferredRow | undefined) => void
+
 /**
  * The newest version of a row in the overlay. Each write updates this object in place. A new object for each
  * version would live long enough to reach V8's old generation, where it is expensive to collect.
@@ -149,7 +152,7 @@ export class Overlay {
    * the command changes, the function returns the row's final content (see `showPendingChanges`).
    */
   #pendingChangeLookups: readonly ((name: string) => RowContent | undefined)[] = []
-  readonly #observers = new Set<(name: string) => void>()
+  readonly #observers = new Set<PutObserver>()
   readonly #ring = new ByteRing(cacheSize)
   /** The batches whose rows are cached, oldest first. Some of their rows have changed since. */
   readonly #cachedGroups: CachedRowGroup[] = []
@@ -200,8 +203,8 @@ export class Overlay {
     }
   }
 
-  /** Calls `observer` with the name of every row that is `put`, until the returned function is called. */
-  observePuts(observer: (name: string) => void): () => void {
+  /** Calls `observer` for every row that is `put`, until the returned function is called. */
+  observePuts(observer: PutObserver): () => void {
     this.#observers.add(observer)
     return () => this.#observers.delete(observer)
   }
@@ -274,7 +277,7 @@ export class Overlay {
       2 * name.length +
       (value instanceof DeferredRow ? rowOverheadBytes : (value?.length ?? 0))
     this.#dirtyBytes += bytes
-    if (this.#observers.size > 0) for (const observer of this.#observers) observer(name)
+    if (this.#observers.size > 0) for (const observer of this.#observers) observer(name, value)
     const existingRow = this.#overlayRows.get(name)
     const overlayRow = existingRow ?? this.#addRow(name, isCacheable)
     if (overlayRow.batchNumber === this.#nextBatchNumber) this.#dirtyBytes -= overlayRow.memoryBytesWhileDirty
