@@ -6,7 +6,7 @@
 import { hash } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
-import { RecordFetch } from '../../../src/store/apply/record-fetch.ts'
+import { RangeScan } from '../../../src/store/apply/range-scan.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
@@ -229,7 +229,7 @@ it.each(Object.entries(changesOfSavedRows))(
     await machine.run(...[...'bcd'].map((key) => set(`u/ann/${key}`, 'v')))
     await machine.state.flush()
     await level.write(change(earlierRows.map(([key, value]) => ({ key, value }))), realClock)
-    using count = vi.spyOn(RecordFetch.prototype, 'count')
+    using count = vi.spyOn(RangeScan.prototype, 'count')
     for (let restart = 0; restart < 2; restart++) {
       level = await level.restart()
       machine = machine.on((await states.open(level, options)).state)

@@ -36,11 +36,11 @@ import {
   type CommandFetch,
   fetchDroppedStoreRecords,
   fetchExpiredRecords,
-  fetchForRangeDelete,
   fetchForTransaction,
   fetchForWriteSet,
   planKeyPurge,
 } from '../fetch.ts'
+import { fetchForRangeDelete } from '../range-fetch.ts'
 import { writeSenderOf } from '../steps.ts'
 import {
   type AdminCommandState,
@@ -178,7 +178,7 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   collect: { needsToken: false, fetchRecords: fetchDroppedStoreRecords, decide: decideCollectDroppedStore },
   collectRange: {
     needsToken: false,
-    fetchRecords: (_, fetch) => fetch.readNextHiddenRows(),
+    fetchRecords: (_, fetch) => fetch.rangeScan.readNextHiddenRows(),
     decide: decideCollectRange,
   },
   trimHistory: {

@@ -15,7 +15,7 @@ import {
   type Refused,
   refused,
 } from '../commit.ts'
-import type { FetchedRange } from '../record-fetch.ts'
+import type { FetchedRange } from '../range-scan.ts'
 
 export function decideRangeDelete(
   command: CommandOf<'deleteRange'>,
