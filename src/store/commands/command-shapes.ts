@@ -4,19 +4,11 @@
 import assert from 'node:assert/strict'
 import { type AuditReport, minVersionForAction, permissionByReportedAction } from '../model/audit.ts'
 import { maxKeyBytes } from '../model/bounds.ts'
-import type {
-  Condition,
-  DueRecord,
-  Operation,
-  RequestId,
-  RestoreStep,
-  TransactionCondition,
-} from '../model/commands.ts'
+import type { Condition, DueRecord, RequestId, RestoreStep, TransactionCondition } from '../model/commands.ts'
 import { featureVersions, supports } from '../model/features.ts'
 import { maxGrantsOfToken } from '../model/grant-changes.ts'
 import type { KeyOwner } from '../model/history.ts'
 import { isName } from '../model/names.ts'
-import { definitionOf, operations } from '../model/operations.ts'
 import type { AppChanges, StoreChanges, StoreDefinition } from '../model/stores.ts'
 import type { Grant, GrantRemoval, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
@@ -43,21 +35,10 @@ import {
   withSpecialValue,
 } from './shape.ts'
 
-// Conditions, request ids and operations have handwritten encoders, because nearly every write contains some
+// Conditions and request ids have handwritten encoders, because nearly every write contains some
 // of them, and an encoder built from `shape.ts` is slower.
 const conditionTypeCodes = { exists: 1, absent: 2, revision: 3 } as const
 const requestIdTypeCodes = { session: 1, key: 2 } as const
-
-const operationTypes = new Map<unknown, Operation['type']>(
-  Object.entries(operations).map(([type, { codeInTransaction }]) => [
-    codeInTransaction,
-    type as Operation['type'],
-  ]),
-)
-assert(
-  operationTypes.size === Object.keys(operations).length,
-  'Every operation must have a number of its own',
-)
 
 export function packCondition(condition: Condition): readonly number[] {
   return condition.type === 'revision'
@@ -114,40 +95,7 @@ function unpackRequestId(requestId: unknown): RequestId {
   return { type: 'key', key, digest }
 }
 
-/** Encodes one operation of a transaction. `version` is the transaction's command version. */
-function packOperation(operation: Operation, version: number): readonly unknown[] {
-  const typeCode = operations[operation.type].codeInTransaction
-  if (operation.type === 'deletePrefix') return [typeCode, operation.store, operation.prefix]
-  const operationFields = definitionOf(operation.type).pack(operation, version)
-  const fields = new Array<unknown>(3 + operationFields.length)
-  fields[0] = typeCode
-  fields[1] = operation.store
-  fields[2] = operation.key
-  for (let at = 0; at < operationFields.length; at++) fields[3 + at] = operationFields[at]
-  return fields
-}
-
-function unpackOperation(operation: unknown, version: number): Operation {
-  // The fields are read by position, because destructuring an array creates an iterator. This path is hot,
-  // because a Redis pipeline is one transaction.
-  const fields = fieldsOf(operation)
-  const { 0: typeCode, 1: store, 2: key } = fields
-  const operationFields = fields.slice(3)
-  const type = operationTypes.get(typeCode)
-  assert(
-    type !== undefined && operations[type].firstVersion <= version,
-    'An operation must exist in its version',
-  )
-  assert(typeof store === 'string' && key instanceof Uint8Array, 'An operation names a store and a key')
-  if (type !== 'deletePrefix')
-    return { type, store, key, ...definitionOf(type).unpack(operationFields, version) } as Operation
-  assert(operationFields.length === 0, 'A deletePrefix names a store and a prefix')
-  return { type, store, prefix: key }
-}
-
 export const requestId: Shape<RequestId> = { pack: packRequestId, unpack: unpackRequestId }
-
-export const branchShape = listOf<Operation>({ pack: packOperation, unpack: unpackOperation })
 
 export const transactionConditionShape = variants<TransactionCondition>({
   revision: [

@@ -18,6 +18,7 @@ import { countOfType, isSmallWriteSet } from '../model/scripts.ts'
 import { hasExtendedSettings } from '../model/settings.ts'
 import { fullShareInThousandths } from '../model/subject-share.ts'
 import { maxStoreNumber } from '../rows/row-keys.ts'
+import { branchShape, branchVersion } from './branch-shape.ts'
 import * as parts from './command-shapes.ts'
 import { evaluateShape, writeSetShape } from './script-shapes.ts'
 import {
@@ -161,15 +162,16 @@ const commandTable: { readonly [Type in Command['type']]: CommandDefinition<Comm
     // The conditions do not affect the version. Even a condition on the empty key is safe on an older member,
     // which correctly finds that no such key exists.
     requiredVersion: (command, commonVersion) =>
-      [...command.then, ...command.else].reduce<number>(
-        (highest, operation) => Math.max(highest, operationVersion(operation, commonVersion)),
+      Math.max(
+        branchVersion(command.then, commonVersion),
+        branchVersion(command.else, commonVersion),
         command.maxKeys === undefined ? baseline : featureVersions.guardedRangeDeletes,
       ),
     shape: shapeOfRetryableCommand({
       if: listOf(parts.transactionConditionShape),
       // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; no shape can be called.
-      then: parts.branchShape,
-      else: parts.branchShape,
+      then: branchShape,
+      else: branchShape,
       maxKeys: rangeLimitShape,
     }),
     canGrowState: (command) =>

@@ -6,6 +6,13 @@
 /** The fallback encoder for texts, and for fields of a type that this writer does not handle. */
 type FallbackEncoder = (field: unknown) => Uint8Array
 
+/** A field of bytes that exists only as its parts, until the writer asks for it. That saves one copy. */
+export abstract class DeferredBytes {
+  abstract readonly length: number
+  /** Writes exactly `length` bytes, and returns the offset after them. */
+  abstract writeTo(target: Buffer, at: number): number
+}
+
 /** Encodes a command as the MessagePack array of `version`, `typeCode` and the fields. */
 export function writeCommand(
   version: number,
@@ -33,6 +40,7 @@ function itemsSize(items: readonly unknown[], packFallback: FallbackEncoder): nu
     else if (item instanceof Uint8Array) size += typeAndLengthSize(item.length, 0, true) + item.length
     else if (Array.isArray(item))
       size += typeAndLengthSize(item.length, 16, false) + itemsSize(item, packFallback)
+    else if (item instanceof DeferredBytes) size += typeAndLengthSize(item.length, 0, true) + item.length
     // An array with a missing element is refused. Validation iterates over the array and would skip that
     // element, but members that decode the bytes would find an invalid element there.
     else if (!(n in items)) throw new RangeError('A list must have no gaps')
@@ -60,6 +68,8 @@ function writeItems(
       at = writeItems(target, writeArrayHeader(target, at, item.length), item, packFallback)
     } else if (item === null) target[at++] = 0xc0
     else if (typeof item === 'boolean') target[at++] = item ? 0xc3 : 0xc2
+    else if (item instanceof DeferredBytes)
+      at = item.writeTo(target, writeTypeAndLength(target, at, 0xc4, item.length))
     else at = writeBytes(target, at, packFallback(item))
   }
   return at

@@ -101,9 +101,13 @@ export function deletesRange(bytes: Uint8Array): boolean {
 
 /**
  * Whether an encoded transaction has an operation of one of these types. It reads only the type codes, unless
- * the transaction has a field that `FieldCursor` cannot skip.
+ * the transaction has a field that `FieldCursor` cannot skip. It cannot find sets and deletes, because they may
+ * be packed.
  */
-export function hasOperation(transaction: Uint8Array, types: readonly Operation['type'][]): boolean {
+export function hasOperation(
+  transaction: Uint8Array,
+  types: readonly Exclude<Operation['type'], 'set' | 'delete'>[],
+): boolean {
   const codes: readonly number[] = types.map((type) => operations[type].codeInTransaction)
   const cursor = new FieldCursor(asBuffer(transaction), 0, transaction.length, true)
   // The branches follow the version, the type, the token and the conditions.
@@ -120,7 +124,7 @@ export function hasOperation(transaction: Uint8Array, types: readonly Operation[
   const command = decodeCommandFromLog(transaction)
   return (
     command.type === 'transaction' &&
-    [...command.then, ...command.else].some(({ type }) => types.includes(type))
+    [...command.then, ...command.else].some(({ type }) => codes.includes(operations[type].codeInTransaction))
   )
 }
 

@@ -305,8 +305,11 @@ export type CommandOf<Type extends Command['type']> = Command & { readonly type:
 export function valueBytesOf(command: Command): number {
   if (command.type === 'evaluate' || command.type === 'writeSet') return maxEncodedScriptBytes(command)
   if (command.type !== 'transaction') return 'value' in command ? command.value.length : 0
-  const parts = [...command.if, ...command.then, ...command.else]
-  return parts.reduce((sum, part) => sum + ('value' in part ? part.value.length : 0), 0)
+  let bytes = 0
+  for (const condition of command.if) if (condition.type === 'value') bytes += condition.value.length
+  for (const branch of [command.then, command.else])
+    for (const operation of branch) if (operation.type === 'set') bytes += operation.value.length
+  return bytes
 }
 
 /**

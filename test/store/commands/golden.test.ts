@@ -8,6 +8,7 @@ import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
 import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 import { logOfLeasedScript } from './golden-leases.ts'
+import { logOfPackedWrites } from './golden-packed-writes.ts'
 import { limitsOfRangeDeletes, logOfRangeDeletes } from './golden-range-deletes.ts'
 import { logOfStoreLimits } from './golden-store-limits.ts'
 import { logOfTokenChanges } from './golden-tokens.ts'
@@ -23,6 +24,7 @@ it.each([
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },
   { version: 11, log: logOfVersion11, file: 'golden-11.txt' },
   { version: '12, dropped names and raised limits', log: logOfStoreLimits, file: 'golden-store-limits.txt' },
+  { version: '12, packed writes', log: logOfPackedWrites, file: 'golden-packed-writes.txt' },
   {
     version: '12, range deletes',
     log: logOfRangeDeletes,

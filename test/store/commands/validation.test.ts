@@ -11,6 +11,7 @@ import { set } from '../../support/state-fixtures.ts'
 import { logOfVersion5 } from './golden.ts'
 import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
+import { logOfPackedWrites } from './golden-packed-writes.ts'
 
 const numbers = [0, -0, -1, 0.5, Number.NaN, 2 ** 32, maxTtlMs + 1, 2 ** 48, 2 ** 53]
 const texts = ['', 'é', '\ud800', 'x'.repeat(129)]
@@ -31,7 +32,7 @@ function variants(part: unknown): readonly unknown[] {
 }
 
 it('validating a command before it is encoded gives the same result or error as validating its encoded bytes', async () => {
-  const steps = [...logOfVersion5, ...logOfVersion6, ...logOfVersion7, ...logOfVersion8]
+  const steps = [...logOfVersion5, ...logOfVersion6, ...logOfVersion7, ...logOfVersion8, ...logOfPackedWrites]
   const refused = new Set<boolean>()
   const property = fc.property(fc.constantFrom(...steps), fc.nat(), ({ command, understood }, pick) => {
     const all = [command, ...variants(command)]
