@@ -3,18 +3,21 @@
 
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { commitOf, load, machineFacts } from './machine.ts'
 import { programs } from './programs/all.ts'
-import { type Program, runProgram } from './programs/program.ts'
-import { Relays, type System, settle, startSystem } from './programs/systems.ts'
-import { countTable, type Sample, timeTable } from './programs/table.ts'
+import { type BulkProgram, bulkPrograms, redisMset } from './programs/bulk.ts'
+import { runProgram } from './programs/program.ts'
+import { fill, Relays, removalDelayMs, type System, settle, startSystem } from './programs/systems.ts'
+import { countTable, meanTable, type Sample, timeTable } from './programs/table.ts'
 import type { Engine } from './systems/engine.ts'
 import { installedEtcd } from './systems/etcd.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
-const programNames = programs.map(({ name }) => name)
+const namesOf = (group: readonly BulkProgram[]): string[] => group.map(({ name }) => name)
+const allPrograms = [...programs, ...bulkPrograms]
 
 /**
  * The two round trips of `--count`. Programs have the same size with both, so any difference in time comes
@@ -26,23 +29,26 @@ const usage = `npm run bench:programs -- [options]
 
   --release DIR       a built checkout of a release, which runs with its own SDK
   --systems A,B       of trivet, release and etcd (all; release needs --release)
-  --programs A,B      of ${programNames.join(', ')} (all)
+  --programs A,B      of ${namesOf(programs).join(', ')} (all of these),
+                      and of ${namesOf(bulkPrograms).join(', ')} ("bulk" names them all)
   --round-trips A,B   between nodes, in milliseconds (0,2,20)
   --count             count round trips instead, which also works on a busy machine
   --rounds N          how often each program runs (7; with --count: 3)
   --warm-up N         rounds before those, without a delay, that do not count (2)
   --threads N         Trivet's threads for clients (the node's default)
+  --fill N            further keys that each store gets before the first round (0)
   --out DIR           where the table and the samples go (bench/results)`
 
 type Options = {
   readonly release: string | undefined
   readonly systems: readonly string[]
-  readonly programs: readonly Program[]
+  readonly programs: readonly BulkProgram[]
   readonly roundTrips: readonly number[]
   readonly counts: boolean
   readonly rounds: number
   readonly warmUp: number
   readonly threads: number | undefined
+  readonly fill: number
   readonly out: string
 }
 
@@ -59,18 +65,22 @@ function readOptions(args: string[]): Options {
       rounds: text,
       'warm-up': text,
       threads: text,
+      fill: text,
       out: text,
     },
   })
   const { release, count, threads } = values
   if (count && values['round-trips'] !== undefined) throw new Error('--count chooses its own round trips.')
-  const chosen = someOf(programNames, { flag: 'programs', given: values.programs })
+  const chosen = someOf([...namesOf(allPrograms), 'bulk'], {
+    flag: 'programs',
+    given: values.programs ?? namesOf(programs).join(),
+  }).flatMap((name) => (name === 'bulk' ? namesOf(bulkPrograms) : name))
   const available = ['trivet', ...(release === undefined ? [] : ['release']), 'etcd']
   const roundTrips = (values['round-trips'] ?? '0,2,20').split(',')
   return {
     release,
     systems: someOf(available, { flag: 'systems', given: values.systems }),
-    programs: programs.filter(({ name }) => chosen.includes(name)),
+    programs: allPrograms.filter(({ name }) => chosen.includes(name)),
     roundTrips: count
       ? Object.values(countedLinks)
       : [...new Set(roundTrips.map((given) => wholeNumber({ flag: 'round-trips', given })))],
@@ -78,6 +88,7 @@ function readOptions(args: string[]): Options {
     rounds: wholeNumber({ flag: 'rounds', given: values.rounds ?? (count ? '3' : '7') }, 1),
     warmUp: wholeNumber({ flag: 'warm-up', given: values['warm-up'] ?? '2' }),
     threads: threads === undefined ? undefined : wholeNumber({ flag: 'threads', given: threads }),
+    fill: wholeNumber({ flag: 'fill', given: values.fill ?? '0' }),
     out: values.out ?? join(root, 'bench/results'),
   }
 }
@@ -92,19 +103,19 @@ function someOf(names: readonly string[], { flag, given }: Flag<string | undefin
 }
 
 function wholeNumber({ flag, given }: Flag<string>, least = 0): number {
-  if (/^\d{1,6}$/.test(given) && Number(given) >= least) return Number(given)
+  if (/^\d{1,8}$/.test(given) && Number(given) >= least) return Number(given)
   throw new Error(`--${flag} takes a whole number from ${least} on, not "${given}".`)
 }
 
-async function findEngines({ systems, release }: Options): Promise<Engine[]> {
+async function findEngines({ systems, release, programs }: Options): Promise<Engine[]> {
+  const speaksRedis = programs.includes(redisMset)
   const engines: Engine[] = []
   if (systems.includes('trivet')) {
     const version = `${(await thisTrivet()).version}, commit ${await commitOf(root)}`
-    // Started like the release, which is without the Redis protocol.
-    engines.push({ ...(await trivetAt(root)), name: 'Trivet', version })
+    engines.push({ ...(await trivetAt(root, { speaksRedis })), name: 'Trivet', version })
   }
   if (systems.includes('release') && release !== undefined) {
-    const engine = await trivetAt(release)
+    const engine = await trivetAt(release, { speaksRedis })
     const { version } = JSON.parse(await readFile(join(release, 'package.json'), 'utf8'))
     engines.push({ ...engine, name: version, version: `commit ${await commitOf(release)}` })
   }
@@ -117,7 +128,7 @@ async function findEngines({ systems, release }: Options): Promise<Engine[]> {
   return engines
 }
 
-function sizeOf({ sizes }: Program, { counts }: Options, roundTripMs: number): number {
+function sizeOf({ sizes }: BulkProgram, { counts }: Options, roundTripMs: number): number {
   if (counts) return sizes.counted
   if (roundTripMs === 0) return sizes.local
   return roundTripMs < 20 ? sizes.near : sizes.far
@@ -140,6 +151,7 @@ async function runRound(
     const size = sizeOf(program, options, roundTripMs)
     const first = (round + at) % systems.length
     for (const { cluster, subject } of [...systems.slice(first), ...systems.slice(0, first)]) {
+      if (program.etcd === undefined && !cluster.engine.isTrivet) continue
       const run = { program: program.name, size, system: cluster.engine.name, roundTripMs, round }
       try {
         const milliseconds = await runProgram(program, await subject(), { size, settle: settleAll })
@@ -148,18 +160,32 @@ async function runRound(
         console.error(`${program.name} failed on ${run.system}:`, error)
         samples.push({ ...run, error: String(error) })
       }
+      if (program.deletesLargeRange && cluster.engine.isTrivet) await delay(removalDelayMs)
     }
   }
   return samples
 }
 
+function announce(step: string): void {
+  console.error(`${process.uptime().toFixed(0)} s: ${step}`)
+}
+
+/** How long the nodes may compact their files after a fill, before the first round begins anyway. */
+const afterFillLimitMs = 60_000
+
 async function measure(engines: readonly Engine[], options: Options): Promise<Sample[]> {
   await using stack = new AsyncDisposableStack()
   const relays = stack.use(new Relays())
   const systems: System[] = []
-  for (const engine of engines)
+  for (const engine of engines) {
+    announce(`starting ${engine.name}`)
     systems.push(await startSystem(engine, { startRelay: relays.start, threads: options.threads }, stack))
-  const announce = (step: string): void => console.error(`${process.uptime().toFixed(0)} s: ${step}`)
+  }
+  if (options.fill > 0) {
+    announce(`filling each store with ${options.fill} keys`)
+    await Promise.all(systems.map((system) => fill(system, options.fill)))
+    await settle(systems, afterFillLimitMs)
+  }
   for (let round = 0; round < options.warmUp; round++) {
     announce(`warm-up ${round + 1} of ${options.warmUp}`)
     await runRound(systems, options, { round, roundTripMs: 0 })
@@ -175,6 +201,17 @@ async function measure(engines: readonly Engine[], options: Options): Promise<Sa
   return samples
 }
 
+/** A heading and a table for each group of programs that has run. */
+function tablesOf(samples: readonly Sample[], systems: readonly string[], { counts }: Options): string[] {
+  const bulkNames = namesOf(bulkPrograms)
+  const groups = Map.groupBy(samples, ({ program }) => (bulkNames.includes(program) ? 'Bulk' : 'Ordinary'))
+  return [...groups].flatMap(([group, own]) => [
+    `# ${group} programs: ${counts ? 'round trips' : 'times'}`,
+    counts ? countTable(own, systems, countedLinks) : timeTable(own, systems),
+    ...(group === 'Bulk' && !counts && systems.length > 1 ? [meanTable(own, systems)] : []),
+  ])
+}
+
 async function main(args: string[]): Promise<number> {
   if (args.includes('--help')) {
     console.log(usage)
@@ -186,25 +223,21 @@ async function main(args: string[]): Promise<number> {
   const engines = await findEngines(options)
   const samples = await measure(engines, options)
   const names = engines.map(({ name }) => name)
-  const table = options.counts ? countTable(samples, names, countedLinks) : timeTable(samples, names)
   const facts = {
     ...Object.fromEntries([...machineFacts(), ...engines.map(({ name, version }) => [name, version])]),
     rounds: `${options.rounds}, after ${options.warmUp} that do not count`,
     'client threads': options.threads ?? 'the default',
+    ...(options.fill > 0 && { 'further keys in each store': options.fill }),
     'load of the machine before the run': loadBefore,
   }
   const factLines = Object.entries(facts).map(([name, value]) => `- ${name}: ${value}`)
-  const report = [
-    `# Ordinary programs: ${options.counts ? 'round trips' : 'times'}`,
-    table,
-    factLines.join('\n'),
-  ].join('\n\n')
+  const report = [...tablesOf(samples, names, options), factLines.join('\n')].join('\n\n')
   console.log(report)
   const path = join(options.out, `${stamp}-${options.counts ? 'round-trips' : 'programs'}`)
   await mkdir(options.out, { recursive: true })
   await writeFile(`${path}.md`, `${report}\n`)
   await writeFile(`${path}.json`, `${JSON.stringify({ facts, samples }, undefined, 2)}\n`)
-  console.error(`${process.uptime().toFixed(0)} s: wrote ${path}.md and .json`)
+  announce(`wrote ${path}.md and .json`)
   return samples.some((sample) => 'error' in sample) ? 1 : 0
 }
 

@@ -7,7 +7,7 @@ import type { Store } from '../../src/sdk/index.ts'
 import { catalog, type Pair, type Program, pairs, thousands, times } from './program.ts'
 
 /** Calls `step` for each item, with a limited number of calls in flight. */
-async function each<T>(
+export async function each<T>(
   items: readonly T[],
   callers: number,
   step: (item: T) => Promise<unknown>,
@@ -29,9 +29,11 @@ function numberPair(key: string, number: number): Pair {
 }
 
 /** etcd's `setMany`: one transaction without conditions. */
-export function putMany(etcd: Etcd3, group: readonly Pair[]): Promise<unknown> {
+export function putMany(etcd: Etcd3, group: readonly Pair[], lease?: string): Promise<unknown> {
   return etcd.kv.txn({
-    success: group.map(([key, value]) => ({ request_put: { key: Buffer.from(key), value } })),
+    success: group.map(([key, value]) => ({
+      request_put: { key: Buffer.from(key), value, ...(lease && { lease }) },
+    })),
   })
 }
 
@@ -81,6 +83,7 @@ const replacePrefix: Program = {
   sizes: { local: 8000, near: 8000, far: 8000, counted: 1600 },
   before: items,
   after: replacement,
+  deletesLargeRange: true,
   trivet: ({ leader }, size) =>
     repeat(2, async () => {
       await leader.store.deleteRange({ prefix: 'work/' })

@@ -42,25 +42,33 @@ type Sizes = {
   readonly counted: number
 }
 
+type Undo = () => Promise<unknown>
+
 /** A program writes only keys below `work/`. It may read those of `catalog`. */
-export type Program = {
+export type Program<C = TrivetClient> = {
   readonly name: string
   readonly sizes: Sizes
   /** The keys below `work/` before and after a run. */
   readonly before?: (size: number) => readonly Pair[]
   readonly after: (size: number) => readonly Pair[]
-  readonly trivet: (clients: Clients<TrivetClient>, size: number) => Promise<unknown>
-  readonly etcd: (clients: Clients<EtcdClient>, size: number) => Promise<unknown>
+  /** Trivet removes the rows of a large range later, and the next program must not pay for that. */
+  readonly deletesLargeRange?: true
+  /** Runs before the measured time. It may return a function that undoes its work after the run. */
+  readonly prepareTrivet?: (clients: Clients<C>) => Promise<Undo | undefined>
+  readonly trivet: (clients: Clients<C>, size: number) => Promise<unknown>
+  /** Absent if etcd has nothing like it. */
+  readonly etcd?: (clients: Clients<EtcdClient>, size: number) => Promise<unknown>
 }
 
 /** The operations that a run needs from a store of Trivet or etcd. */
-export type Subject = {
+export type Subject<C = TrivetClient> = {
   write(pairs: readonly Pair[]): Promise<unknown>
   read(prefix: string): Promise<readonly Pair[]>
   remove(prefix: string): Promise<unknown>
   /** Drops deleted keys, in a system that leaves this to its operator. */
   compact?(): Promise<void>
-  execute(program: Program, size: number): Promise<unknown>
+  prepare?(program: Program<C>): Promise<Undo | undefined>
+  execute(program: Program<C>, size: number): Promise<unknown>
 }
 
 const noise = randomBytes(2 * 2 ** 20)
@@ -83,21 +91,26 @@ export function pairs(prefix: string, count: number, valueBytes?: number): Pair[
   })
 }
 
+export function groupsOf<T>(all: readonly T[], size: number): (readonly T[])[] {
+  return times(Math.ceil(all.length / size), (index) => all.slice(index * size, (index + 1) * size))
+}
+
 /** Splits the pairs into the largest groups that one transaction takes. */
 export function thousands(all: readonly Pair[]): (readonly Pair[])[] {
-  return times(Math.ceil(all.length / 1000), (index) => all.slice(index * 1000, (index + 1) * 1000))
+  return groupsOf(all, 1000)
 }
 
 /** The keys that every store has. */
 export const catalog = pairs('catalog/', 5000)
 
-export function trivetSubject(clients: Clients<TrivetClient>): Subject {
+export function trivetSubject<C extends TrivetClient>(clients: Clients<C>): Subject<C> {
   const { store } = clients.leader
   return {
     write: (all) => Promise.all(thousands(all).map((group) => store.setMany(group))),
     read: (prefix) =>
       Array.fromAsync(store.entries({ prefix }), ({ key, value }): Pair => [key, Buffer.from(value)]),
     remove: (prefix) => store.deleteRange({ prefix }),
+    prepare: async (program) => program.prepareTrivet?.(clients),
     execute: (program, size) => program.trivet(clients, size),
   }
 }
@@ -109,12 +122,13 @@ export type RunOptions = {
 }
 
 /** Returns the milliseconds of the program alone. Rejects if the program fails, or leaves other keys or values than it should. */
-export async function runProgram(
-  program: Program,
-  subject: Subject,
+export async function runProgram<C>(
+  program: Program<C>,
+  subject: Subject<C>,
   { size, settle }: RunOptions,
 ): Promise<number> {
   await subject.write(program.before?.(size) ?? [])
+  const undo = await subject.prepare?.(program)
   await settle()
   try {
     const start = performance.now()
@@ -124,6 +138,7 @@ export async function runProgram(
     return milliseconds
   } finally {
     await subject.remove('work/')
+    await undo?.()
   }
 }
 

@@ -5,21 +5,26 @@ import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { Etcd3 } from 'etcd3'
+import { Redis } from 'ioredis'
+import type { Store } from '../../src/sdk/index.ts'
 import { formatLimits } from '../../src/store/model/limits.ts'
 import { Cluster } from '../systems/cluster.ts'
-import type { Engine, LayoutOptions, RelayPorts } from '../systems/engine.ts'
+import type { Engine, Exchange, LayoutOptions, RelayPorts } from '../systems/engine.ts'
 import { post } from '../systems/etcd.ts'
 import { exchange, isDone } from '../systems/http.ts'
-import { putMany } from './all.ts'
+import { removeDirectory, temporaryDirectory } from '../systems/processes.ts'
+import { each, putMany } from './all.ts'
+import type { NodeClient } from './bulk.ts'
 import {
   type Clients,
   catalog,
   type EtcdClient,
+  groupsOf,
   type Pair,
   pairs,
   type Subject,
-  type TrivetClient,
   thousands,
+  times,
   trivetSubject,
 } from './program.ts'
 
@@ -50,7 +55,7 @@ export class Relays implements AsyncDisposable {
 export type System = {
   readonly cluster: Cluster
   /** Asks for the leader each time, because a program must find it in the same place in every system. */
-  subject(): Promise<Subject>
+  subject(): Promise<Subject<NodeClient>>
 }
 
 /** Starts the nodes and their clients, writes the catalog, and ages the store. `stack` ends them. */
@@ -66,10 +71,19 @@ export async function startSystem(
   return { cluster, subject }
 }
 
+/** Writes further keys, which no program reads or deletes. */
+export async function fill({ subject }: System, count: number): Promise<void> {
+  const { write } = await subject()
+  const firstKeys = times(Math.ceil(count / 1000), (index) => index * 1000)
+  await each(firstKeys, 8, (first) =>
+    write(pairs(`filler/${String(first).padStart(9, '0')}/`, Math.min(1000, count - first))),
+  )
+}
+
 const finishedJobs = pairs('work/queue/0', 20_000)
 
 /** Leaves the deleted rows of a queue behind, right after the catalog in key order. */
-async function age(subject: Subject): Promise<void> {
+async function age(subject: Subject<NodeClient>): Promise<void> {
   await subject.write(finishedJobs)
   await subject.remove('work/')
   await subject.compact?.()
@@ -78,40 +92,70 @@ async function age(subject: Subject): Promise<void> {
 async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
   const target = cluster.layout.client(cluster.urls)
   if (target.type !== 'trivet') throw new Error(`${cluster.engine.name} has no SDK.`)
+  const { token, main } = target
   const sdk: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
-  const connect = (url: string): TrivetClient => {
+  const directory = stack.adopt(temporaryDirectory(), removeDirectory)
+  const connect = (url: string): NodeClient => {
     // The timeout is long, so that a busy machine shows as a time and not as a failure.
-    const client = sdk.connect({ endpoints: [url], token: target.token, discover: false, timeout: '30s' })
-    return { client, store: client.store('default') }
+    const client = sdk.connect({ endpoints: [url], token, discover: false, timeout: '30s' })
+    let redis: Promise<Redis> | undefined
+    return {
+      client,
+      store: client.store('default'),
+      call: (path, body) => callJson(url, post(path, body), { authorization: `Bearer ${token}` }),
+      redis: () => (redis ??= connectRedis(cluster, url, stack)),
+      command: { main, environment: { TRIVET_ENDPOINTS: url, TRIVET_TOKEN: token } },
+      directory,
+    }
   }
   const clients = cluster.urls.map(connect)
   for (const { client } of clients) stack.use(client)
   return async () => {
-    const subject = trivetSubject(await byRole(cluster, clients, connect))
-    const remove = async (prefix: string): Promise<void> => {
-      const { deleted } = await (clients[0] ?? assert.fail('no client')).store.deleteRange({ prefix })
-      // The leader begins to remove the rows of a large range up to two seconds later. Until then the nodes only seem idle.
-      if (deleted > formatLimits.smallRangeKeys) await delay(2050)
-    }
-    return { ...subject, remove }
+    const roles = await byRole(cluster, clients, connect)
+    return { ...trivetSubject(roles), remove: (prefix) => removeInSmallRanges(roles.leader.store, prefix) }
   }
+}
+
+/** Unlike one large range, small ranges leave no rows that the nodes would remove during the next program. */
+async function removeInSmallRanges(store: Store, prefix: string): Promise<void> {
+  const keys = await Array.fromAsync(store.getKeys({ prefix }))
+  await Promise.all(
+    groupsOf(keys, formatLimits.smallRangeKeys).map((group) =>
+      store.deleteRange({ start: group[0] ?? prefix, end: `${group.at(-1)}!` }),
+    ),
+  )
+}
+
+async function connectRedis(cluster: Cluster, url: string, stack: AsyncDisposableStack): Promise<Redis> {
+  const id = cluster.ids[cluster.urls.indexOf(url)] ?? ''
+  const target = cluster.layout.redis?.get(id) ?? assert.fail(`${cluster.engine.name} runs without Redis.`)
+  const redis = new Redis({ host: '127.0.0.1', ...target, lazyConnect: true })
+  stack.defer(() => redis.disconnect())
+  await redis.connect()
+  return redis
+}
+
+async function callJson(
+  url: string,
+  request: Exchange,
+  headers: Exchange['headers'] = {},
+): Promise<Record<string, string>> {
+  const reply = await exchange(url, { ...request, headers: { ...request.headers, ...headers } })
+  if (!isDone(reply)) throw new Error(`${request.path} answered ${reply.status}: ${reply.body}`)
+  return JSON.parse(reply.body)
 }
 
 async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
   const connect = (url: string): EtcdClient => ({
     etcd: new Etcd3({ hosts: url, grpcOptions: { 'grpc.max_receive_message_length': -1 } }),
-    call: async (path, body) => {
-      const reply = await exchange(url, post(path, body))
-      if (!isDone(reply)) throw new Error(`etcd answered ${reply.status} to ${path}: ${reply.body}`)
-      return JSON.parse(reply.body)
-    },
+    call: (path, body) => callJson(url, post(path, body)),
   })
   const clients = cluster.urls.map(connect)
   for (const { etcd } of clients) stack.defer(() => etcd.close())
   return async () => etcdSubject(await byRole(cluster, clients, connect))
 }
 
-function etcdSubject(clients: Clients<EtcdClient>): Subject {
+function etcdSubject(clients: Clients<EtcdClient>): Subject<NodeClient> {
   const { etcd } = clients.leader
   return {
     write: (all) => Promise.all(thousands(all).map((group) => putMany(etcd, group))),
@@ -124,7 +168,7 @@ function etcdSubject(clients: Clients<EtcdClient>): Subject {
       const { header } = await etcd.get('missing').exec()
       await etcd.kv.compact({ revision: header.revision, physical: true })
     },
-    execute: (program, size) => program.etcd(clients, size),
+    execute: (program, size) => program.etcd?.(clients, size) ?? assert.fail(`etcd has no ${program.name}.`),
   }
 }
 
@@ -143,16 +187,19 @@ async function byRole<C>(
   return { leader, follower, all, connect: () => connect(cluster.url(id)) }
 }
 
+/** The leader begins to remove the rows of a large range up to two seconds later. Until then the nodes only seem idle. */
+export const removalDelayMs = 2050
+
 const settling = { windowMs: 50, idleCores: 0.15, limitMs: 5000 }
 
-/** Waits until the nodes of all systems together are nearly idle. Returns false if they are still busy after 5 s. */
-export async function settle(systems: readonly System[]): Promise<boolean> {
+/** Waits until the nodes of all systems together are nearly idle. Returns false if they are still busy at the limit. */
+export async function settle(systems: readonly System[], limitMs = settling.limitMs): Promise<boolean> {
   const used = async (): Promise<number> => {
-    const each = await Promise.all(systems.map(({ cluster }) => cluster.threadSeconds()))
-    return each.reduce((sum, seconds) => sum + seconds, 0)
+    const all = await Promise.all(systems.map(({ cluster }) => cluster.threadSeconds()))
+    return all.reduce((sum, seconds) => sum + seconds, 0)
   }
   let before = await used()
-  for (let waited = 0; waited < settling.limitMs; waited += settling.windowMs) {
+  for (let waited = 0; waited < limitMs; waited += settling.windowMs) {
     await delay(settling.windowMs)
     const now = await used()
     if ((now - before) * 1000 < settling.idleCores * settling.windowMs) return true

@@ -11,6 +11,7 @@ export type Sample = {
 } & ({ readonly milliseconds: number } | { readonly error: string })
 
 const failed = '**failed**'
+const notRun = '–'
 
 /**
  * One row for each program and round trip: the median of each system, and the time of the first system divided by that of each other.
@@ -23,15 +24,33 @@ export function timeTable(samples: readonly Sample[], systems: readonly string[]
     const medians = systems.map((system) =>
       cell(timesOf(row, system), (all) => spreadOf(all).median.toFixed(0)),
     )
-    const ratios = others.map((other) => {
-      const theirs = timesOf(row, other)
-      const byRound = timesOf(row, first).map((ours, round) => ours / (theirs[round] ?? Number.NaN))
-      return cell(byRound, withSpread)
-    })
+    const ratios = others.map((other) => cell(ratiosOf(row, { first, other }), withSpread))
     return [`\`${program}\``, `${roundTripMs} ms`, String(size), ...medians, ...ratios]
   })
   const header = ['program', 'round trip', 'size', ...systems.map((name) => `${name}, ms`)]
   return markdown([...header, ...others.map((name) => `÷ ${name}`)], rows)
+}
+
+/**
+ * For each round trip, the geometric mean of the programs' ratios in `timeTable`. A program that the other system does not
+ * run is left out of its column.
+ */
+export function meanTable(samples: readonly Sample[], systems: readonly string[]): string {
+  const [first = '', ...others] = systems
+  const rows = [...Map.groupBy(samples, ({ roundTripMs }) => roundTripMs)].map(([roundTripMs, own]) => {
+    const means = others.map((other) => {
+      const logarithms = rowsOf(own, ({ program }) => program)
+        .map((row) => ratiosOf(row, { first, other }))
+        .filter((ratios) => ratios.length > 0)
+        .map((ratios) => (ratios.some(Number.isNaN) ? Number.NaN : Math.log(spreadOf(ratios).median)))
+      return cell(logarithms, (all) => {
+        const mean = Math.exp(all.reduce((sum, one) => sum + one) / all.length)
+        return `${mean.toFixed(2)} (of ${all.length})`
+      })
+    })
+    return [`${roundTripMs} ms`, ...means]
+  })
+  return markdown(['geometric mean', ...others.map((name) => `÷ ${name}`)], rows)
 }
 
 /**
@@ -48,6 +67,7 @@ export function countTable(
     const short = row.filter(({ roundTripMs }) => roundTripMs === shortMs)
     const long = row.filter(({ roundTripMs }) => roundTripMs === longMs)
     const counts = systems.map((system) => {
+      if (timesOf(row, system).length === 0) return notRun
       const difference = Math.min(...timesOf(long, system)) - Math.min(...timesOf(short, system))
       return Number.isNaN(difference) ? failed : (difference / (longMs - shortMs)).toFixed(1)
     })
@@ -70,7 +90,15 @@ function timesOf(row: readonly Sample[], system: string): number[] {
   return own.map((sample) => ('error' in sample ? Number.NaN : sample.milliseconds))
 }
 
+/** By round. Empty if one of the systems does not run the program. */
+function ratiosOf(row: Row, { first, other }: { readonly first: string; readonly other: string }): number[] {
+  const theirs = timesOf(row, other)
+  if (theirs.length === 0) return []
+  return timesOf(row, first).map((ours, round) => ours / (theirs[round] ?? Number.NaN))
+}
+
 function cell(values: readonly number[], format: (values: readonly number[]) => string): string {
+  if (values.length === 0) return notRun
   return values.some(Number.isNaN) ? failed : format(values)
 }
 

@@ -22,6 +22,8 @@ export type ClientTarget =
   | {
       readonly type: 'trivet'
       readonly sdk: string
+      /** The file of the `trivet` command. */
+      readonly main: string
       readonly endpoints: readonly string[]
       readonly token: string
     }

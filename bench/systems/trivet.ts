@@ -27,14 +27,13 @@ export async function thisTrivet(): Promise<Engine> {
   return trivetIn(root, { name: 'Trivet', says: version, speaksRedis: true })
 }
 
-/** Another checkout, whose `dist` must be there. */
-export async function trivetAt(directory: string): Promise<Engine> {
+/** Another checkout, whose `dist` must be there. Redis is off by default, because an older checkout may lack it. */
+export async function trivetAt(directory: string, { speaksRedis = false } = {}): Promise<Engine> {
   const path = resolve(directory)
   if ((await newest(join(path, 'dist/cli'))) === undefined) {
     throw new Error(`There is no dist/cli in ${path}: run "npm run build" there first.`)
   }
-  // An older checkout may lack the Redis protocol.
-  return trivetIn(path, { name: baselineName, says: directory, speaksRedis: false })
+  return trivetIn(path, { name: baselineName, says: directory, speaksRedis })
 }
 
 /** Returns the time of the last write to a file below the directory, or undefined if there is no file. */
@@ -141,7 +140,13 @@ async function layOut(
       return results.every(({ status }) => status === 200 || status === 201)
     },
     ...(speaksRedis && { redis }),
-    client: (endpoints) => ({ type: 'trivet', sdk: join(checkout, 'dist/sdk/index.js'), endpoints, token }),
+    client: (endpoints) => ({
+      type: 'trivet',
+      sdk: join(checkout, 'dist/sdk/index.js'),
+      main,
+      endpoints,
+      token,
+    }),
   }
 }
 

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { type Pair, type Program, pairs, runProgram } from '../../bench/programs/program.ts'
-import { countTable, type Sample, timeTable } from '../../bench/programs/table.ts'
+import { countTable, meanTable, type Sample, timeTable } from '../../bench/programs/table.ts'
 
 describe('a benchmark run', () => {
   const expected = pairs('work/', 2)
@@ -47,6 +47,21 @@ describe("the benchmark's result tables", () => {
     expect(rowsOf(timeTable(all, ['ours', 'theirs', 'broken']))).toEqual([
       '| `p` | 2 ms | 5 | 300 | 200 | **failed** | 1.00 (0.50–2.00) | **failed** |',
     ])
+  })
+
+  it('give the geometric mean of the ratios, without the programs that a system does not run', () => {
+    const second = [...samples('ours', 2, [100]), ...samples('release', 2, [800])]
+    const all = [
+      ...samples('ours', 2, [100]),
+      ...samples('release', 2, [200]),
+      ...samples('etcd', 2, [50]),
+      ...samples('broken', 2, ['refused']),
+      ...second.map((sample) => ({ ...sample, program: 'q' })),
+    ]
+    expect(rowsOf(meanTable(all, ['ours', 'release', 'etcd', 'broken']))).toEqual([
+      '| 2 ms | 0.25 (of 2) | 2.00 (of 1) | **failed** |',
+    ])
+    expect(rowsOf(timeTable(all, ['ours', 'etcd']))[1]).toBe('| `q` | 2 ms | 5 | 100 | – | – |')
   })
 
   it("estimate a workload's network round trips by comparing its fastest runs at a low and a high latency", () => {
