@@ -4,11 +4,12 @@
 // The state may change between the measurement and apply, so no outcome may depend on a cost.
 
 import { asBuffer } from '../runtime/bytes.ts'
-import { hasMoreSteps } from '../runtime/yielding.ts'
+import type { Clock } from '../runtime/clock.ts'
+import { hasMoreSteps, TimeSlice } from '../runtime/yielding.ts'
 import type { AppliedState } from './apply/apply.ts'
 import { resolvePurgeTarget } from './apply/fetch.ts'
+import { type KeyIndex, maxLoadedRangesPerCommand } from './apply/key-index.ts'
 import { rangesOf } from './apply/range-fetch.ts'
-import type { ReadAhead } from './apply/read-ahead.ts'
 import { readRows, readRowsSync } from './apply/record-fetch.ts'
 import { locateKey } from './apply/steps.ts'
 import { commandTypeOf, hasOperation } from './commands/commands.ts'
@@ -41,7 +42,7 @@ export type CommandCost = {
   readonly work: number
   /**
    * The key ranges that the command deletes, if they have at least `admittedRows` rows. Otherwise the list is
-   * empty. Members read such large ranges into a cache before the command is proposed.
+   * empty. Members read such large ranges into their key index before the command is proposed.
    */
   readonly largeDeletedRanges: readonly RowNameRange[]
 }
@@ -55,8 +56,11 @@ type CommandCostsOptions = {
   readonly appliedState: AppliedState
   readonly guard: StateGuard
   readonly slowReads: SlowReadDetector
-  readonly readAhead: ReadAhead
+  readonly keyIndex: KeyIndex
+  readonly clock: Clock
 }
+
+type RowCount = { readonly rows: number; readonly bytes: number; readonly isComplete: boolean }
 
 type TokenChange = CommandOf<'updateToken' | 'rotateToken' | 'revokeToken'>
 
@@ -157,11 +161,9 @@ export class CommandCosts {
     return rangesOf(command, this.#options.appliedState).map(nameRangeOf)
   }
 
-  /**
-   * Caches the metadata of the records in these ranges for a coming delete (`ReadAhead.read`). Never rejects.
-   */
+  /** Loads these ranges into the key index for a coming delete. Never rejects. */
   readAhead(ranges: readonly RowNameRange[]): Promise<void> {
-    return this.#options.readAhead.read(ranges)
+    return this.#options.keyIndex.prefetch(ranges)
   }
 
   async #measure(command: Command): Promise<CommandCost> {
@@ -180,7 +182,7 @@ export class CommandCosts {
         ranges.flatMap((range) => appliedState.tombstones.knownHiddenRanges(range, visitedTombstones)),
       ),
     )
-    const { rows, bytes, isComplete } = await this.#countRows(rangesToRead, admittedRows)
+    const { rows, bytes, isComplete } = await this.#countRecords(rangesToRead, admittedRows)
     // Overlapping ranges multiply the work, because apply reads a row once for each range that contains it.
     const readsPerRow = ranges.length - distinctRanges.length + 1
     const seekCount = Math.max(ranges.length, readsPerRow * rangesToRead.length)
@@ -320,14 +322,33 @@ export class CommandCosts {
     return this.#workOf({ rows: 2 * seekCostInRows + rows * purgedIndexRowCostInRows })
   }
 
+  /** Like `#countRows`, but through the key index, where apply then finds the records too. */
+  async #countRecords(ranges: readonly RowNameRange[], maxRows: number): Promise<RowCount> {
+    const { keyIndex, clock } = this.#options
+    const scan = { timeSlice: new TimeSlice(clock), loadableRanges: maxLoadedRangesPerCommand }
+    const unindexedRanges: RowNameRange[] = []
+    let rows = 0
+    let bytes = 0
+    for (const [seekCount, range] of ranges.entries()) {
+      if (rows + seekCount * seekCostInRows >= maxRows) return { rows, bytes, isComplete: false }
+      const result = await keyIndex.visit(range, scan, ({ name, storedBytes }) => {
+        bytes += name.length + storedBytes
+        return ++rows < maxRows
+      })
+      if (result === 'stopped') return { rows, bytes, isComplete: false }
+      if (result !== 'complete') unindexedRanges.push(result.unindexed)
+    }
+    if (unindexedRanges.length === 0) return { rows, bytes, isComplete: true }
+    const indexedSeekRows = (ranges.length - unindexedRanges.length) * seekCostInRows
+    const rest = await this.#countRows(unindexedRanges, maxRows - rows - indexedSeekRows)
+    return { rows: rows + rest.rows, bytes: bytes + rest.bytes, isComplete: rest.isComplete }
+  }
+
   /**
    * Counts the rows and stored bytes in sorted ranges, and stops at `maxRows`. A row that is both in the
    * overlay and in LevelDB counts twice, which is acceptable for an estimate.
    */
-  async #countRows(
-    ranges: readonly RowNameRange[],
-    maxRows: number,
-  ): Promise<{ rows: number; bytes: number; isComplete: boolean }> {
+  async #countRows(ranges: readonly RowNameRange[], maxRows: number): Promise<RowCount> {
     const { database } = this.#options
     let rows = this.#countUnflushedRows(ranges)
     let bytes = 0

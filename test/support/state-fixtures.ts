@@ -374,3 +374,20 @@ export const backends = [
     },
   },
 ] as const
+
+/** Counts the rows that iterators return from now on. */
+export function countRows(level: StateLevel): () => number {
+  let read = 0
+  const iterator = level.iterator.bind(level)
+  level.iterator = (options) => {
+    const opened = iterator(options)
+    const nextv = opened.nextv.bind(opened)
+    opened.nextv = async (size) => {
+      const page = await nextv(size)
+      read += page.length
+      return page
+    }
+    return opened
+  }
+  return () => read
+}

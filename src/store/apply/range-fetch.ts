@@ -47,7 +47,12 @@ export function rangeDeleteLimit(
 
 export function rangeToDelete(definition: NamedRange, token: string, readContext: ReadContext): RangeToScan {
   const bounds = rangeOf(definition, token, readContext)
-  return { definition, bounds, sparesLocks: sparesLocks(definition, readContext.commandVersion) }
+  return {
+    definition,
+    bounds,
+    usesIndex: true,
+    sparesLocks: sparesLocks(definition, readContext.commandVersion),
+  }
 }
 
 export async function fetchForPrefixDeletes(

@@ -4,6 +4,7 @@ import type { TimeSlice } from '../../runtime/yielding.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import { copyOverlayRowsInRanges, type RowSource, rowsOrPointersWithin } from '../engine/pages.ts'
+import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { historyBytesOfDelete, historyGrowthOfDelete } from '../history/histories.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
@@ -20,17 +21,17 @@ import {
   tombstoneHides,
   unionOfRanges,
 } from '../rows/tombstone.ts'
-import type { ReadAhead, ReadAheadLookup } from './read-ahead.ts'
+import { type IndexScan, type KeyIndex, maxLoadedRangesPerCommand } from './key-index.ts'
 import type { PrefixUsage } from './saved-usage.ts'
 import type { ReadContext } from './steps.ts'
-import { checkedMetadataOf, type StoredValues } from './stored-values.ts'
+import { checkedMetadataOf } from './stored-values.ts'
 
 export type RangeSource = {
   readonly database: StateLevel
   readonly overlay: Pick<Overlay, 'unflushedRowsWithin'>
   readonly readContext: ReadContext
-  readonly storedValues: StoredValues
-  readonly readAhead: Pick<ReadAhead, 'takeCachedRange'>
+  readonly slowReads: SlowReadDetector
+  readonly keyIndex: Pick<KeyIndex, 'visit' | 'hasNoRow'>
 }
 
 /** The records that a command has fetched, to which a scan adds. */
@@ -97,13 +98,18 @@ export type RangeToScan = {
   readonly definition: object
   readonly bounds: RecordRange | undefined
   readonly sparesLocks?: boolean
+  /** Whether to use the key index, and to load the range into it. */
+  readonly usesIndex?: boolean
 }
 
 /**
  * Called for each record of a scan, and returns whether to continue. `row` is the record or its pointer, and
- * is absent if only the metadata was read ahead.
+ * is absent if the metadata comes from the key index.
  */
 type RecordVisitor = (location: RowLocation, metadata: RecordMetadata, row?: Uint8Array) => boolean
+
+/** Visits each record of a range, in order. Returns false if the visitor stopped the scan. */
+type RangeReader = (range: RowNameRange, visitRecord: RecordVisitor) => Promise<boolean>
 
 /**
  * If a scan passes at least this many consecutive rows that a tombstone hides, it remembers their range, and
@@ -123,12 +129,13 @@ export class RangeScan {
    */
   #hiddenRanges: readonly RowNameRange[] = []
   readonly #visitedTombstones = new Set<object>()
-  #readAheadResult: ReadAheadLookup | undefined
+  readonly #indexScan: IndexScan
 
   constructor(source: RangeSource, timeSlice: TimeSlice, records: FetchedRecords) {
     this.#source = source
     this.#timeSlice = timeSlice
     this.#records = records
+    this.#indexScan = { timeSlice, loadableRanges: maxLoadedRangesPerCommand }
   }
 
   /**
@@ -145,16 +152,15 @@ export class RangeScan {
     needsMetadata: (name: string) => boolean = () => false,
   ): Promise<void> {
     const { expiryCutoff, thresholds } = this.#source.readContext
-    this.#readAheadResult ??= await this.#source.readAhead.takeCachedRange(ranges[0]?.bounds)
     const allBounds = ranges.flatMap(({ bounds }) => bounds ?? [])
-    const source = this.#rowSourceForRanges(allBounds)
+    const readRows = this.#rowReader(allBounds)
     // A row can be found twice only if ranges overlap. So only then are the names collected in a set, because
     // hashing 100,000 names takes as long as the rest of the scan.
     const seenRowNames =
       unionOfRanges(allBounds.map(nameRangeOf)).length < allBounds.length ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
     let { liveKeys = Number.POSITIVE_INFINITY } = limit
-    for (const { definition, bounds, sparesLocks = false } of ranges) {
+    for (const { definition, bounds, sparesLocks = false, usesIndex = false } of ranges) {
       const rowNames: string[] = []
       const expiredRowNames: string[] = []
       const sparedRowNames: string[] = []
@@ -196,8 +202,8 @@ export class RangeScan {
         }
         return true
       }
-      const isComplete =
-        bounds === undefined || (await this.#forEachVisibleRecord(source, bounds, visitRecord))
+      const read = usesIndex ? this.#indexReader(readRows) : readRows
+      const isComplete = bounds === undefined || (await this.#forEachVisibleRecord(read, bounds, visitRecord))
       this.ranges.set(definition, {
         ...range,
         rowNames,
@@ -221,11 +227,7 @@ export class RangeScan {
       bytes += keySizeOfRecord(name) + size
       return true
     }
-    const isComplete = await this.#forEachVisibleRecord(
-      this.#rowSourceForRanges([bounds]),
-      bounds,
-      countRecord,
-    )
+    const isComplete = await this.#forEachVisibleRecord(this.#rowReader([bounds]), bounds, countRecord)
     return { keys, bytes, isComplete }
   }
 
@@ -243,7 +245,7 @@ export class RangeScan {
     const ranges = oldestTombstone.ranges
       .filter(({ to }) => to > collectedTo)
       .map((range) => narrowRange(keyRangeOf(range), start, undefined))
-    const source = this.#rowSourceForRanges(ranges)
+    const readRows = this.#rowReader(ranges)
     const hiddenRows: HiddenRows = { rowNames: [], nextRowName: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
     const visitRecord: RecordVisitor = ({ name }, metadata) => {
@@ -255,21 +257,17 @@ export class RangeScan {
       rows -= 1
       return hiddenRows.nextRowName === undefined
     }
-    await this.#forEachRecord(source, ranges, visitRecord)
+    for (const range of ranges) if (!(await readRows(nameRangeOf(range), visitRecord))) break
     this.hiddenRows = hiddenRows
   }
 
-  #rowSourceForRanges(ranges: readonly RecordRange[]): RowSource {
-    return { database: this.#source.database, overlay: copyOverlayRowsInRanges(this.#source.overlay, ranges) }
-  }
-
   /**
-   * Like `#forEachRecord`, but skips deleted records that a range tombstone hides. It remembers long
+   * Visits the records of a range, except the deleted records that a range tombstone hides. It remembers long
    * stretches of such records, so that a command that names the same range a thousand times reads them only
    * once.
    */
   async #forEachVisibleRecord(
-    source: RowSource,
+    read: RangeReader,
     bounds: RecordRange,
     visitRecord: RecordVisitor,
   ): Promise<boolean> {
@@ -296,7 +294,7 @@ export class RangeScan {
     let isComplete = true
     for (const part of subtractRanges(subtractRanges([{ from, to }], newHiddenRanges), this.#hiddenRanges)) {
       consecutiveHiddenRows += minHiddenRowsToSkip
-      isComplete &&= await this.#forEachRecord(source, [keyRangeOf(part)], visit)
+      isComplete &&= await read(part, visit)
     }
     if (isComplete) endHiddenRange(to)
     if (newHiddenRanges.length > 0)
@@ -305,21 +303,29 @@ export class RangeScan {
     return isComplete
   }
 
-  /** Visits each record in these ranges, in order. Returns false if the visitor stopped the scan. */
-  async #forEachRecord(
-    source: RowSource,
-    ranges: readonly RecordRange[],
-    visitRecord: RecordVisitor,
-  ): Promise<boolean> {
-    for (const range of ranges) {
-      const { cachedRecords = [], unreadRanges = [range] } = this.#readAheadResult?.(range) ?? {}
-      for (const record of cachedRecords) {
-        const metadata = record.metadata ?? this.#source.storedValues.readRecordSync(record)
-        if (metadata !== undefined && !visitRecord(record, metadata)) return false
-        if (this.#timeSlice.isOverAfter(record.name.length + (metadata?.size ?? 0)))
-          await this.#timeSlice.yield()
-      }
-      for await (const page of rowsOrPointersWithin(source, unreadRanges)) {
+  /** Returns a reader that takes the records from the key index, and the rest from `readRows`. */
+  #indexReader(readRows: RangeReader): RangeReader {
+    const { keyIndex, slowReads, readContext } = this.#source
+    return async (range, visitRecord) => {
+      // A small delete reads its rows synchronously. If reads are slow, a scan must first bring them into memory.
+      let rowsLeft = readContext.limits.smallRangeKeys
+      if (
+        slowReads.prefersThreadPool &&
+        (await keyIndex.visit(range, this.#indexScan, () => --rowsLeft >= 0)) !== 'stopped'
+      )
+        return readRows(range, visitRecord)
+      const result = await keyIndex.visit(range, this.#indexScan, (record) => visitRecord(record, record))
+      return typeof result === 'string' ? result === 'complete' : readRows(result.unindexed, visitRecord)
+    }
+  }
+
+  /** Returns a reader of the rows in LevelDB and the overlay, for any part of these ranges. */
+  #rowReader(ranges: readonly RecordRange[]): RangeReader {
+    const { database, overlay } = this.#source
+    let source: RowSource | undefined
+    return async (range, visitRecord) => {
+      source ??= { database, overlay: copyOverlayRowsInRanges(overlay, ranges) }
+      for await (const page of rowsOrPointersWithin(source, keyRangeOf(range))) {
         for (const { key, value: rowOrPointer } of page) {
           const metadata = checkedMetadataOf(key, rowOrPointer)
           const row = metadata === undefined ? await this.#records.readWithValue(key) : rowOrPointer
@@ -327,7 +333,7 @@ export class RangeScan {
           if (this.#timeSlice.isOverAfter(key.length + row.length)) await this.#timeSlice.yield()
         }
       }
+      return true
     }
-    return true
   }
 }

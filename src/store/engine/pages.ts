@@ -16,7 +16,7 @@ export type RowSource = {
   readonly overlay: Pick<Overlay, 'unflushedRowsWithin'>
 }
 
-type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
+export type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
 
 type RangeRow = { readonly key: Buffer; readonly value: Uint8Array }
 
@@ -60,7 +60,7 @@ export async function* pagesUnderLock(
 ): AsyncGenerator<StoredRows, void> {
   let lowerBound: RowRange = { gte }
   for (;;) {
-    const { page, isLast } = await database.lock.read(() => nextPage(rows, { ...lowerBound, lt }))
+    const { page, isLast } = await database.lock.read(() => readPage(rows, { ...lowerBound, lt }))
     const lastRow = page.at(-1)
     if (lastRow === undefined) return
     yield page
@@ -74,12 +74,13 @@ export async function* pagesUnderLock(
  * iterator is asked again. So a small range is known to be complete, and the caller need not open a second
  * iterator to find that out.
  */
-async function nextPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows; isLast: boolean }> {
+export async function readPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows; isLast: boolean }> {
+  const maxRows = Math.min(pageRows / 2, range.limit ?? pageRows)
   let page: StoredRows = []
   for await (const nextRows of readPages(rows, range)) {
     page = page.concat(nextRows)
     const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-    if (page.length >= pageRows / 2 || bytes >= pageBytes / 2) return { page, isLast: false }
+    if (page.length >= maxRows || bytes >= pageBytes / 2) return { page, isLast: false }
   }
   return { page, isLast: true }
 }
@@ -102,16 +103,14 @@ export function rowsWithin(
 }
 
 /**
- * Like `rowsWithin`, for several ranges. For a record in a value file it yields the pointer instead of the
- * record.
+ * Like `rowsWithin`, but for a record in a value file it yields the pointer instead of the record.
  */
-export async function* rowsOrPointersWithin(
+export function rowsOrPointersWithin(
   source: RowSource,
-  ranges: readonly RecordRange[],
+  bounds: RecordRange,
 ): AsyncGenerator<readonly RangeRow[], void> {
   const { database } = source
-  for (const bounds of ranges)
-    yield* mergeWithOverlay(source, bounds, readAhead(pagesUnderLock(database, bounds, database.stored)))
+  return mergeWithOverlay(source, bounds, readAhead(pagesUnderLock(database, bounds, database.stored)))
 }
 
 /**

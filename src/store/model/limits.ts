@@ -187,10 +187,14 @@ export const defaultThresholds = {
    */
   listedUnwritten: 10_000,
   /**
-   * Before a large range delete, each member reads the range's records into a cache. That cache is discarded
-   * if more than this many of the records change before the delete is applied.
+   * The most memory of the key index, in estimated bytes. Three quarters of it hold the largest range that one
+   * command may delete. With 0 there is no index.
    */
-  changedAhead: 10_000,
+  keyIndexBytes: 64 * mebibyte,
+  /** The most keys in one leaf of the key index. The load of a small range reads half as many rows. */
+  keyIndexLeafKeys: 128,
+  /** The key index does not load a page whose range has more unflushed rows, because it cannot yield in a page. */
+  keyIndexUnflushedRows: 10_000,
   /**
    * Limits the expensive commands, such as range deletes, that one node has in the log at a time. Admission
    * control delays the next such command while the node's pending commands would read this many rows or

@@ -4,7 +4,6 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
-import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
@@ -16,11 +15,11 @@ import { StateLoader } from '../../../src/store/snapshots/loader.ts'
 import {
   bootstrapRecord,
   bytes,
+  countRows,
   del,
   dump,
   type Machine,
   memory,
-  pausingClock,
   rows,
   set,
   TestStates,
@@ -42,15 +41,17 @@ const options = {
   },
   limits: { ...formatLimits, smallRangeKeys: 10, smallRangeBytes: 2000, collectedKeys: 20, tombstones: 2 },
 }
+/** For tests that count the rows that a scan reads. */
+const withoutKeyIndex = { ...defaultThresholds, keyIndexBytes: 0 }
 
 function fill(count: number, value = 'v', more = {}): readonly Command[] {
   return Array.from({ length: count }, (_, n) => ({ ...set(`r/${n}`, value, { store }), ...more }))
 }
 
 /** Opens a state with 50 keys in the range and one key outside it, and deletes the range at revision 52. */
-async function setUp(testStates: TestStates, more = {}) {
+async function setUp(testStates: TestStates, more = {}, thresholds = defaultThresholds) {
   const level = await memory()
-  const machine = await testStates.open(level, options)
+  const machine = await testStates.open(level, { ...options, thresholds })
   machine.understood = commandVersion
   await machine.run(...fill(50, 'v', more), set('other', 'v', { store }))
   expect(await machine.run(range)).toEqual([{ type: 'rangeDeleted', revision: 52, deleted: 50 }])
@@ -68,23 +69,6 @@ async function collectAll(machine: Machine): Promise<number> {
 
 async function rowsIn(table: string, level: StateLevel): Promise<number> {
   return (await rows(level)).filter(([key]) => tableOf(key) === table).length
-}
-
-/** Counts the rows that iterators return from now on. */
-function countRows(level: StateLevel): () => number {
-  let read = 0
-  const iterator = level.iterator.bind(level)
-  level.iterator = (options) => {
-    const opened = iterator(options)
-    const nextv = opened.nextv.bind(opened)
-    opened.nextv = async (size) => {
-      const page = await nextv(size)
-      read += page.length
-      return page
-    }
-    return opened
-  }
-  return () => read
 }
 
 /** Whether the work resolves within 100 turns of the event loop. */
@@ -214,7 +198,7 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
 
   it('skips the rows under a tombstone in later listings and deletes, and still finds newer keys', async () => {
     await using testStates = new TestStates()
-    const { level, machine, state } = await setUp(testStates)
+    const { level, machine, state } = await setUp(testStates, {}, withoutKeyIndex)
     await machine.run(set('r/25', 'new', { store }), set('r/new', 'new', { store }))
     await state.flush()
     const read = countRows(level)
@@ -236,7 +220,7 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
     async (_, tombstoneSurvivors, hidden) => {
       await using testStates = new TestStates()
       const level = await memory()
-      const thresholds = { ...defaultThresholds, tombstoneSurvivors }
+      const thresholds = { ...withoutKeyIndex, tombstoneSurvivors }
       const machine = await testStates.open(level, { ...options, thresholds })
       machine.understood = commandVersion
       await machine.run(...fill(50), range, set('r/25', 'new', { store }))
@@ -298,131 +282,6 @@ it("a transaction may add a key to a lease at its key limit if it first deletes 
     ],
   )
   expect(await machine.run({ ...replaced, token })).toMatchObject([{ results: [{ deleted: 51 }, {}] }])
-})
-
-describe('prefetching the keys of a range before its delete is applied', () => {
-  async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
-    const level = await memory()
-    const thresholds = { ...defaultThresholds, changedAhead }
-    const machine = await testStates.open(level, { ...options, thresholds, ...more })
-    machine.understood = commandVersion
-    await machine.run(...fill(count))
-    await machine.state.flush()
-    const { costs } = machine.state
-    const readAhead = (command: Command = range) => costs.readAhead(costs.rangesOf(command))
-    await readAhead()
-    return { machine, readAhead, rowsRead: countRows(level) }
-  }
-
-  it('a range delete reads no rows after a prefetch, and still deletes the keys that were written since', async () => {
-    await using testStates = new TestStates()
-    const { machine, rowsRead } = await setUpAhead(testStates)
-    await machine.run(del('r/0', { store }), set('r/1', 'longer', { store }), set('r/new', 'v', { store }))
-    await machine.state.flush()
-    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
-    expect(rowsRead()).toBe(0)
-    expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
-  })
-
-  it('a range delete yields to the event loop while it reads large values that were written after the prefetch (rule 22)', async () => {
-    await using testStates = new TestStates()
-    let now = 0
-    let pauses = 0
-    const clock = { ...realClock, monotonic: () => (now += 10), turn: async () => void pauses++ }
-    const limits = { ...options.limits, rangeKeys: 40 }
-    const more = {
-      changedAhead: 50,
-      clock,
-      limits,
-      bootstrapRecord: { ...options.bootstrapRecord, valueBytes: 20_000 },
-    }
-    const { machine } = await setUpAhead(testStates, more)
-    await machine.run(...fill(50, 'v'.repeat(20_000)))
-    expect(machine.state.revision).toBe(100)
-    await machine.state.flush()
-    pauses = 0
-    // The delete is refused, so every counted yield comes from reading the changed values.
-    expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
-    expect(pauses).toBeGreaterThanOrEqual(40)
-  })
-
-  it("a transaction's prefix deletes also delete keys that were not yet flushed when their ranges were prefetched", async () => {
-    await using testStates = new TestStates()
-    const { machine, readAhead } = await setUpAhead(testStates, { flushEveryMs: 60_000 } as object)
-    const prefixes = ['s/', 'r/'].map((one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const)
-    const both = { ...transaction([], prefixes), token }
-    await machine.run(set('r/new', 'v', { store }), set('s/new', 'v', { store }))
-    await readAhead(both)
-    expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
-  })
-
-  it('reads no rows when it is asked to prefetch a range that it has already prefetched', async () => {
-    await using testStates = new TestStates()
-    const { machine, readAhead, rowsRead } = await setUpAhead(testStates)
-    await readAhead()
-    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
-    expect(rowsRead()).toBe(0)
-  })
-
-  it('a range delete reads its rows from disk again if too many of its keys changed after the prefetch', async () => {
-    await using testStates = new TestStates()
-    const { machine, rowsRead } = await setUpAhead(testStates)
-    await machine.run(...fill(4, 'other'))
-    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
-    expect(rowsRead()).toBe(50)
-  })
-
-  it('does not keep the prefetched keys of a small range, so its delete reads them from disk', async () => {
-    await using testStates = new TestStates()
-    const { machine, rowsRead } = await setUpAhead(testStates, { count: 10 })
-    expect(await machine.run(range)).toMatchObject([{ deleted: 10 }])
-    expect(rowsRead()).toBe(10)
-  })
-
-  it('refuses a range delete with too many keys without reading the disk again, if the range was prefetched', async () => {
-    await using testStates = new TestStates()
-    const limits = { ...options.limits, rangeKeys: 20 }
-    const { machine, rowsRead } = await setUpAhead(testStates, { limits } as object)
-    expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
-    expect(rowsRead()).toBe(0)
-  })
-
-  it('pauses the prefetch of a range while a different range delete is applied', async () => {
-    await using testStates = new TestStates()
-    const { clock, blockNextPause } = pausingClock()
-    const { machine, readAhead } = await setUpAhead(testStates, { clock } as object)
-    await machine.run(...Array.from({ length: 20 }, (_, n) => set(`s/${n}`, 'v', { store })))
-    await machine.state.flush()
-    const other = { ...range, prefix: bytes('s/') }
-    const pause = blockNextPause()
-    const applying = machine.run(range, other)
-    const resume = await pause
-    const reading = readAhead(other)
-    const isRead = await isDone(reading)
-    resume()
-    expect([isRead, await applying]).toMatchObject([false, [{ deleted: 50 }, { deleted: 20 }]])
-    await reading
-  })
-
-  it('evicts a prefetched range after three newer prefetches (rule 25)', async () => {
-    await using testStates = new TestStates()
-    const { machine, readAhead, rowsRead } = await setUpAhead(testStates)
-    for (const prefix of ['r/1', 'r/2', 'r/3']) await readAhead({ ...range, prefix: bytes(prefix) })
-    const before = rowsRead()
-    await machine.run(range)
-    expect(rowsRead() - before).toBe(50)
-  })
-
-  it('discards a prefetched range whose delete has not arrived after a minute', async () => {
-    await using testStates = new TestStates()
-    let now = 0
-    const clock = { ...realClock, monotonic: () => now }
-    const { machine, rowsRead } = await setUpAhead(testStates, { clock } as object)
-    now = 60_001
-    machine.state.maintain({ isLow: false, freeBytes: 2 ** 40 })
-    await machine.run(range)
-    expect(rowsRead()).toBe(50)
-  })
 })
 
 it('a listing skips thousands of deleted rows even if the disk is too full for a LevelDB checkpoint (rule 28)', async () => {

@@ -80,7 +80,9 @@ const limitChoices: LimitChoices<Omit<Limits, 'tokenLazySessions' | 'tombstoneGa
   },
 }
 
-const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes' | 'digestPeriodMs'>> = {
+type DependentThreshold = 'prefixUsageBytes' | 'digestPeriodMs' | 'keyIndexLeafKeys' | 'keyIndexUnflushedRows'
+
+const thresholdChoices: LimitChoices<Omit<Thresholds, DependentThreshold>> = {
   groupKeys: smallCounts,
   groupBytes: bytes,
   readKeys: smallCounts,
@@ -90,7 +92,7 @@ const thresholdChoices: LimitChoices<Omit<Thresholds, 'prefixUsageBytes' | 'dige
   eagerValueBytes: bytes,
   tombstoneSurvivors: [0, 1, 3, 1000],
   listedUnwritten: [0, ...smallCounts],
-  changedAhead: [0, 2, 8, 1000, 1000],
+  keyIndexBytes: [0, 1500, 4000, 20_000, 1_000_000],
   admittedRows: [2, 8, 50, 200],
   admittedBytes: bytes,
   recordsPerStep: smallCounts,
@@ -138,10 +140,18 @@ export function withinModel(limits: Limits): Limits {
 
 export function drawThresholds(random: Random): Thresholds {
   // These thresholds follow others, for the same reason as in `drawLimits`.
-  const { prefixUsageBytes: _, digestPeriodMs, ...independent } = defaultThresholds
+  const {
+    prefixUsageBytes: _,
+    keyIndexLeafKeys: __,
+    keyIndexUnflushedRows: ___,
+    digestPeriodMs,
+    ...independent
+  } = defaultThresholds
   const thresholds = drawShrunk(independent, thresholdChoices, random)
   return {
     ...thresholds,
+    keyIndexLeafKeys: thresholds.recordsPerStep,
+    keyIndexUnflushedRows: 4 * thresholds.listedUnwritten,
     prefixUsageBytes: 100 * thresholds.cachedRows,
     // Some members take almost no timed digests, because taking a digest first finishes all pending work.
     digestPeriodMs: thresholds.readKeys % 2 === 0 ? digestPeriodMs : Number.POSITIVE_INFINITY,

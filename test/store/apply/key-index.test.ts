@@ -1,0 +1,244 @@
+// Tests which rows the key index saves a range delete from reading, and the bounds of its memory (rules 22
+// and 25). `key-index.cpu.test.ts` tests that it changes no result.
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import type { Command } from '../../../src/store/model/commands.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { defaultThresholds, formatLimits, type Thresholds } from '../../../src/store/model/limits.ts'
+import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
+import {
+  bootstrapRecord,
+  bytes,
+  countRows,
+  del,
+  memory,
+  pausingClock,
+  set,
+  TestStates,
+  tokens,
+} from '../../support/state-fixtures.ts'
+import { transaction } from '../random-logs/logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+const limits = { ...formatLimits, smallRangeKeys: 10 }
+const plentyOfSpace = { isLow: false, freeBytes: 2 ** 40 }
+
+function range(prefix = 'r/'): Command {
+  return { type: 'deleteRange', token, store, prefix: bytes(prefix) }
+}
+
+function fill(count: number, prefix = 'r/', value = 'v'): readonly Command[] {
+  return Array.from({ length: count }, (_, n) => set(prefix + String(n).padStart(4, '0'), value))
+}
+
+type Options = Omit<Partial<StateMachineOptions>, 'thresholds'> & {
+  readonly thresholds?: Partial<Thresholds>
+}
+
+/** Opens a state whose LevelDB has these writes. `rowsRead` counts since its last call. */
+async function setUp(testStates: TestStates, writes = fill(50), options: Options = {}) {
+  const level = await memory()
+  const machine = await testStates.open(level, {
+    bootstrapRecord: { ...bootstrapRecord, commandVersion, valueBytes: 20_000 },
+    limits,
+    flushEveryMs: 60_000,
+    ...options,
+    thresholds: { ...defaultThresholds, ...options.thresholds },
+  })
+  machine.understood = commandVersion
+  await machine.run(...writes)
+  const { state } = machine
+  await state.flush()
+  const allRowsRead = countRows(level)
+  let countedRows = 0
+  const rowsRead = (): number => {
+    const rows = allRowsRead() - countedRows
+    countedRows += rows
+    return rows
+  }
+  const prefetch = async (command = range()): Promise<number> => {
+    await state.costs.readAhead(state.costs.rangesOf(command))
+    return rowsRead()
+  }
+  return { machine, state, prefetch, rowsRead }
+}
+
+describe('the rows that a range delete reads', () => {
+  it('are none after a prefetch, and the delete sees all writes since', async () => {
+    await using testStates = new TestStates()
+    const { machine, state, prefetch, rowsRead } = await setUp(testStates)
+    expect([state.keyIndexBytes, await prefetch(), await prefetch()]).toEqual([0, 50, 0])
+    await machine.run(del('r/0000'), set('r/0001', 'longer'), ...fill(500, 'r/new'))
+    await state.flush()
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ deleted: 549 }], 0])
+    expect(state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
+  })
+
+  it('are none after its cost was measured', async () => {
+    await using testStates = new TestStates()
+    const { machine, state, rowsRead } = await setUp(testStates)
+    const cost = await state.costs.measure(range())
+    expect([rowsRead(), await state.costs.measure(range())]).toEqual([50, cost])
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ deleted: 50 }], 0])
+  })
+
+  it('are none if it is refused for too many keys after a prefetch, which stops at that limit', async () => {
+    await using testStates = new TestStates()
+    const options = { limits: { ...limits, rangeKeys: 20 } }
+    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(200), options)
+    expect(await prefetch()).toBe(64)
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ code: 'range-too-large' }], 0])
+  })
+
+  it('include a few neighbours of a small range, whose deletes then read nothing', async () => {
+    await using testStates = new TestStates()
+    const { machine, rowsRead } = await setUp(testStates, fill(200))
+    expect([await machine.run(range('r/000')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 64])
+    expect([await machine.run(range('r/005')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 0])
+    expect([await machine.run(range('r/006')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 64])
+  })
+
+  it('are read once if a prefetch of the range is still running', async () => {
+    await using testStates = new TestStates()
+    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(2000))
+    const [prefetchedRows, outcomes] = await Promise.all([prefetch(), machine.run(range())])
+    expect([outcomes, prefetchedRows + rowsRead()]).toMatchObject([[{ deleted: 2000 }], 2000])
+  })
+
+  it('are those of a small range, but not of a large one, while reads of the disk are slow', async () => {
+    await using testStates = new TestStates()
+    let now = 0
+    const clock = { ...realClock, monotonic: () => (now += 0.5) }
+    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(50), { clock })
+    await prefetch()
+    // By this clock, each read of a row is slow.
+    for (const command of fill(20, 'a/')) await machine.run(command)
+    expect([await machine.run(range('r/000')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 10])
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ deleted: 40 }], 0])
+  })
+})
+
+describe('loading a range', () => {
+  it.each([
+    ['is merged into the index', 10_000, 0],
+    ['keeps the range out of the index, if there are too many', 0, 50],
+  ])('an unflushed key %s', async (_, keyIndexUnflushedRows, rows) => {
+    await using testStates = new TestStates()
+    const options = { thresholds: { keyIndexUnflushedRows } }
+    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(50), options)
+    const prefixes = ['s/', 'r/'].map((one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const)
+    const both = { ...transaction([], prefixes), token }
+    await machine.run(set('r/new', 'v'), set('s/new', 'v'))
+    await prefetch(both)
+    expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
+    expect(Math.min(rowsRead(), 50)).toBe(rows)
+  })
+
+  it('pauses while a different range delete is applied', async () => {
+    await using testStates = new TestStates()
+    const { clock, blockNextPause } = pausingClock()
+    const { machine, prefetch, rowsRead } = await setUp(testStates, [...fill(20, 'a/'), ...fill(50)], {
+      clock,
+    })
+    const pause = blockNextPause()
+    const applying = machine.run(range(), range('a/'))
+    const resume = await pause
+    rowsRead()
+    const reading = prefetch(range('a/'))
+    for (let turns = 0; turns < 100; turns++) await turn()
+    expect(rowsRead()).toBe(0)
+    resume()
+    expect(await applying).toMatchObject([{ deleted: 50 }, { deleted: 20 }])
+    await reading
+  })
+
+  it('ignores a range of rows that are no records', async () => {
+    await using testStates = new TestStates()
+    const { state } = await setUp(testStates)
+    for (const from of ['', '\x01', '\x10', '\x10\xff\xff\xff\xff', '\x11'])
+      await state.costs.readAhead([{ from, to: '\xff' }])
+    expect([state.keyIndexBytes, state.failure]).toEqual([0, undefined])
+  })
+})
+
+it('a range delete yields to the event loop while it visits the index (rule 22)', async () => {
+  await using testStates = new TestStates()
+  let now = 0
+  let pauses = 0
+  const clock = { ...realClock, monotonic: () => (now += 10), turn: async () => void pauses++ }
+  const options = { clock, limits: { ...limits, rangeKeys: 40 } }
+  const { machine, prefetch } = await setUp(testStates, fill(50, 'r/', 'v'.repeat(20_000)), options)
+  await prefetch()
+  pauses = 0
+  // The delete is refused, so the yields come from the scan.
+  expect(await machine.run(range())).toMatchObject([{ code: 'range-too-large' }])
+  expect(pauses).toBeGreaterThanOrEqual(40)
+})
+
+describe('the memory of the key index (rule 25)', () => {
+  const keyIndexBytes = 100_000
+
+  it('stays within the budget, by evicting the range that was used least recently', async () => {
+    await using testStates = new TestStates()
+    let now = 0
+    const options = { clock: { ...realClock, monotonic: () => now }, thresholds: { keyIndexBytes } }
+    const writes = ['a/', 'b/', 'c/'].flatMap((prefix) => fill(205, prefix))
+    const { state, prefetch } = await setUp(testStates, writes, options)
+    const rowsRead: number[] = []
+    for (const prefix of ['a/', 'b/', 'a/', 'c/', 'a/', 'c/', 'b/']) {
+      now += 1
+      rowsRead.push(await prefetch(range(prefix)))
+      expect(state.keyIndexBytes).toBeLessThanOrEqual(keyIndexBytes)
+    }
+    expect(rowsRead.map((rows) => rows > 0)).toEqual([true, true, false, true, false, false, true])
+  })
+
+  it('stays within the budget while a larger range is deleted, whose rows are read once', async () => {
+    await using testStates = new TestStates()
+    const options = { thresholds: { keyIndexBytes, keyIndexLeafKeys: 16 } }
+    const { machine, state, rowsRead } = await setUp(testStates, fill(2000), options)
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ deleted: 2000 }], 2000])
+    expect(state.keyIndexBytes).toBeLessThanOrEqual(keyIndexBytes)
+  })
+
+  it.each([
+    ['short', 'r/', keyIndexBytes / 2],
+    ['long', `r/${'k'.repeat(1000)}`, keyIndexBytes],
+  ])('is bounded while %s keys are written into an indexed range', async (_, prefix, maxBytes) => {
+    await using testStates = new TestStates()
+    const { machine, state, prefetch } = await setUp(testStates, [], { thresholds: { keyIndexBytes } })
+    await prefetch()
+    for (const command of fill(600, prefix)) {
+      await machine.run(command)
+      expect(state.keyIndexBytes).toBeLessThanOrEqual(maxBytes)
+    }
+    expect(await machine.run(range())).toMatchObject([{ deleted: 600 }])
+  })
+
+  it('shrinks to two leaves when all keys are gone', async () => {
+    await using testStates = new TestStates()
+    const { machine, state } = await setUp(testStates, fill(1000), { limits: formatLimits })
+    await machine.run(range())
+    expect(state.keyIndexBytes).toBeLessThan(1100)
+  })
+
+  it('is freed a minute after the last scan, even if keys are still written', async () => {
+    await using testStates = new TestStates()
+    let now = 0
+    const clock = { ...realClock, monotonic: () => now }
+    const { machine, state, prefetch, rowsRead } = await setUp(testStates, fill(50), { clock })
+    await prefetch()
+    now = 60_000
+    await machine.run(set('r/0000', 'new'))
+    state.maintain(plentyOfSpace)
+    expect(state.keyIndexBytes).toBeGreaterThan(0)
+    now += 1
+    state.maintain(plentyOfSpace)
+    expect([state.keyIndexBytes, await prefetch()]).toEqual([0, 50])
+    await machine.run(set('r/new', 'v'))
+    expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ deleted: 51 }], 0])
+  })
+})
