@@ -2,8 +2,8 @@
 // of their time on checks, views and native calls. These functions check nothing: the caller must provide
 // enough space, and numbers in range.
 
-/** Up to this many bytes, a JavaScript loop is faster than a native call. */
-const maxBytesToCopyInLoop = 48
+/** Up to this many bytes, a JavaScript loop is faster than a native call. Copying a part needs a view too. */
+const maxBytesToCopyInLoop = { whole: 8, part: 32 } as const
 
 /** Writes a big-endian number, as all functions in this file do. Returns the offset after the number. */
 export function putUint16(target: Uint8Array, at: number, value: number): number {
@@ -31,14 +31,15 @@ export function uint48At(source: Uint8Array, at: number): number {
 /** Copies `source` from the offset `from` to its end. Returns the offset after the copy. */
 export function putBytes(target: Uint8Array, at: number, source: Uint8Array, from = 0): number {
   const size = source.length - from
-  if (size <= maxBytesToCopyInLoop) for (let n = 0; n < size; n++) target[at + n] = source[from + n] ?? 0
+  if (size <= (from === 0 ? maxBytesToCopyInLoop.whole : maxBytesToCopyInLoop.part))
+    for (let n = 0; n < size; n++) target[at + n] = source[from + n] ?? 0
   else target.set(from === 0 ? source : new Uint8Array(source.buffer, source.byteOffset + from, size), at)
   return at + size
 }
 
 /** Writes one byte for each character. Returns the offset after them. */
 export function putLatin1(target: Buffer, at: number, text: string): number {
-  if (text.length > maxBytesToCopyInLoop) return at + target.write(text, at, 'latin1')
+  if (text.length > maxBytesToCopyInLoop.whole) return at + target.write(text, at, 'latin1')
   for (let n = 0; n < text.length; n++) target[at + n] = text.charCodeAt(n)
   return at + text.length
 }

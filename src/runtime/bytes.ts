@@ -20,3 +20,16 @@ export function unpooledCopy(bytes: Uint8Array): Buffer {
 export function sameBytes(left: Uint8Array | undefined, right: Uint8Array): boolean {
   return left?.length === right.length && Buffer.compare(left, right) === 0
 }
+
+/** Memory for short-lived bytes. It keeps a view of each size, because a new view costs more than filling it. */
+export class ScratchBuffer {
+  readonly #memory = Buffer.alloc(512)
+  readonly #viewsBySize = new Array<Buffer | undefined>(this.#memory.length + 1).fill(undefined)
+
+  /** Returns a buffer with any content, which the next call may overwrite. */
+  readonly ofSize = (size: number): Buffer => {
+    if (size > this.#memory.length) return Buffer.allocUnsafe(size)
+    this.#viewsBySize[size] ??= this.#memory.subarray(0, size)
+    return this.#viewsBySize[size]
+  }
+}

@@ -5,7 +5,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { rowName } from '../rows/record.ts'
 import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
-import { Overlay, type Row, type RowLocation } from './overlay.ts'
+import { Overlay, type ReadonlyOverlay, type Row, type RowLocation } from './overlay.ts'
 
 export type HashedDeferredRow = { readonly deferredRow: DeferredRow; readonly hash: RowHash }
 
@@ -64,7 +64,7 @@ export class RowWriter {
    * The write buffer with the rows that are not in LevelDB yet. Only the methods of this class may put rows
    * into it.
    */
-  get overlay(): Omit<Overlay, 'put'> {
+  get overlay(): ReadonlyOverlay {
     return this.#overlay
   }
 
@@ -119,6 +119,12 @@ export class RowWriter {
   add(name: string, value: Uint8Array | DeferredRow, hash: RowHash): void {
     this.#overlay.put(name, value, hash, false, 0)
     this.#rowHashSum.add(hash)
+  }
+
+  /** Like `add`, for a small row that nobody looks up by its name (`Overlay.append`). */
+  append(key: Uint8Array, value: Uint8Array): void {
+    this.#overlay.append(key, value)
+    this.#rowHashSum.add(hashRow(key, value))
   }
 
   /** Deletes a row that the caller has not fetched. `previousRowOrHash` is the row's hash. */

@@ -2,10 +2,13 @@
 // recently written or read rows. Every read looks in the overlay first.
 
 import { putLatin1 } from '../../runtime/byte-fields.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { defaultThresholds } from '../model/limits.ts'
+import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { ByteRing } from './byte-ring.ts'
 import { DeferredRow } from './deferred-row.ts'
+import { PackedRows } from './packed-rows.ts'
 
 /** A row's LevelDB key, and the same key as a string for maps (`rowName`). */
 export type RowLocation = { readonly key: Buffer; readonly name: string }
@@ -46,6 +49,9 @@ export type RowContent = { readonly value: Uint8Array | undefined }
  * exist.
  */
 export type PreviousHash = { readonly hash: RowHash | undefined }
+
+/** The overlay without the methods that change rows, which only `RowWriter` may call. */
+export type ReadonlyOverlay = Omit<Overlay, 'put' | 'append'>
 
 /** `value` is undefined for a delete. */
 type PutObserver = (name: string, value: Uint8Array | DeferredRow | undefined) => void
@@ -147,6 +153,8 @@ export class Overlay {
   /** The rows that are being written. A row that has changed again meanwhile is in `#dirtyRows` too. */
   #flushingRows: readonly OverlayRow[] = []
   #flushingBytes = 0
+  /** The rows that were passed to `append`, for the next batch and in the batch that is being written. */
+  #appendedRows = { dirty: new PackedRows(), flushing: new PackedRows() }
   /**
    * One lookup function for each large command that has put only some of its rows so far. Given a row that
    * the command changes, the function returns the row's final content (see `showPendingChanges`).
@@ -247,11 +255,19 @@ export class Overlay {
    * name.
    */
   unflushedRowsWithin(from: string, to: string, isWanted?: (name: string) => boolean): readonly Row[] {
-    const matchingRows = new Set<OverlayRow>()
+    const matchingRows = new Set<Pick<OverlayRow, 'name' | 'value'>>()
     for (const rowList of [this.#flushingRows, this.#dirtyRows]) {
       for (const overlayRow of rowList)
         if (overlayRow.name >= from && overlayRow.name < to && isWanted?.(overlayRow.name) !== false)
           matchingRows.add(overlayRow)
+    }
+    for (const rowList of Object.values(this.#appendedRows)) {
+      if (!rowList.mayOverlap(from, to)) continue
+      for (const row of rowList) {
+        const name = rowName(asBuffer(row.key))
+        if (name >= from && name < to && !this.#overlayRows.has(name) && isWanted?.(name) !== false)
+          matchingRows.add({ name, value: row.value })
+      }
     }
     return [...matchingRows].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
   }
@@ -298,6 +314,15 @@ export class Overlay {
     return previousHash
   }
 
+  /**
+   * Adds a small row whose key has never been used, at a fraction of the cost of `put`. Until the row is in
+   * LevelDB, only `unflushedRowsWithin` finds it, and observers never see it. A later `put` replaces it.
+   */
+  append(key: Uint8Array, value: Uint8Array): void {
+    this.#dirtyBytes += rowOverheadBytes + 2 * key.length + value.length
+    this.#appendedRows.dirty.add(key, value)
+  }
+
   #addRow(name: string, isCacheable: boolean): OverlayRow {
     const overlayRow = new OverlayRow(name, isCacheable)
     this.#overlayRows.set(name, overlayRow)
@@ -322,6 +347,7 @@ export class Overlay {
     this.#flushingBytes = this.#dirtyBytes
     this.#dirtyRows = []
     this.#dirtyBytes = 0
+    this.#appendedRows = { dirty: new PackedRows(), flushing: this.#appendedRows.dirty }
     this.#nextBatchNumber += 1
     // The rest of the work is done in steps, during which later commands may update these row objects in
     // place. So the fields that the batch needs are copied now.
@@ -333,7 +359,7 @@ export class Overlay {
           ? [hashWord0, hashWord1, hashWord2, hashWord3]
           : undefined,
     )
-    return mapInSteps(this.#flushingRows, ({ name }, at) => {
+    return listBatchRows(this.#appendedRows.flushing, this.#flushingRows, ({ name }, at) => {
       const value = values[at]
       if (!(value instanceof DeferredRow))
         return new RowWithLazyKey(name, value, replacedSizes[at], hashes[at])
@@ -350,6 +376,7 @@ export class Overlay {
     const batchNumber = this.#nextBatchNumber - 1
     const flushedRows = this.#flushingRows
     this.#flushingRows = []
+    this.#appendedRows.flushing = new PackedRows()
     this.#flushingBytes = 0
     for (let from = 0; from < flushedRows.length; from += rowsPerStep) {
       if (from > 0) yield
@@ -428,18 +455,21 @@ export class Overlay {
 }
 
 /**
- * Maps the overlay's rows to the rows of a batch, and yields between steps. This is a top-level function to
- * save memory. If it were nested in its caller, V8 would keep the function and all rows that it captures
- * until a full garbage collection.
+ * Lists the rows of a batch, and yields between steps. The appended rows come first, so that a later `put` wins.
+ *
+ * This is a top-level function to save memory. If it were nested in its caller, V8 would keep the function and
+ * all rows that it captures until a full garbage collection.
  */
-function* mapInSteps(
+function* listBatchRows(
+  appendedRows: PackedRows,
   overlayRows: readonly OverlayRow[],
   toBatchRow: (overlayRow: OverlayRow, at: number) => Row,
 ): Generator<void, Row[]> {
   const rows: Row[] = []
-  for (const overlayRow of overlayRows) {
-    rows.push(toBatchRow(overlayRow, rows.length))
-    if (rows.length % rowsPerStep === 0) yield
+  for (const row of appendedRows) if (rows.push(row) % rowsPerStep === 0) yield
+  for (let at = 0; at < overlayRows.length; at++) {
+    rows.push(toBatchRow(overlayRows[at] as OverlayRow, at))
+    if ((at + 1) % rowsPerStep === 0) yield
   }
   return rows
 }
@@ -483,7 +513,7 @@ function storedBytesOf({ ringPosition, cachedBytes, value }: OverlayRow): number
   return value instanceof DeferredRow ? undefined : (value?.length ?? 0)
 }
 
-function rowOf({ name, value }: OverlayRow): Row {
+function rowOf({ name, value }: Pick<OverlayRow, 'name' | 'value'>): Row {
   return value instanceof DeferredRow ? value : { key: Buffer.from(name, 'latin1'), value }
 }
 

@@ -31,7 +31,7 @@ import type { RecordChange } from '../rows/record-change.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import type { SealedRow } from '../rows/rows.ts'
 import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
-import { decodeChunkHeader, indexRowsForChunk, OpenChunk } from './timeline.ts'
+import { decodeChunkHeader, forEachIndexRow, OpenChunk } from './timeline.ts'
 
 // These limits decide the bytes of replicated rows, so they must never change.
 
@@ -420,8 +420,12 @@ export class Histories {
     const row = chunk.seal(store)
     this.#reusableChunk = chunk
     this.#addRow(header, row)
-    for (const { key, value } of indexRowsForChunk(row))
-      this.#addRow(header, { key, value: this.#slabs.copy(value) })
+    let indexBytes = 0
+    forEachIndexRow(row, (key, value) => {
+      this.#options.rowWriter.append(key, value)
+      indexBytes += key.length + value.length
+    })
+    this.#addBytes(header, indexBytes)
     header.oldest ??= decodeChunkHeader(row.key, row.value)
   }
 

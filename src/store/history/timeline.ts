@@ -7,9 +7,9 @@
 
 import assert from 'node:assert/strict'
 import { putBytes, putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
+import { asBuffer, ScratchBuffer } from '../../runtime/bytes.ts'
 import type { ChangeType, HistoryPosition } from '../model/history.ts'
-import { changeIndexKeyOfUserKey, timelineKey } from '../rows/history-keys.ts'
+import { encodeChangeIndexKey, timelineKey } from '../rows/history-keys.ts'
 import {
   type ChunkHeader,
   changeSize,
@@ -130,22 +130,27 @@ export class OpenChunk {
 }
 
 /**
- * Returns the rows of the per-key index that refer into this chunk, whose checksum must already be verified.
- * The rows are computed from the chunk alone, so a trim can delete them without reading them.
+ * Visits the rows of the per-key index that refer into this chunk, whose checksum must already be verified.
+ * The rows are computed from the chunk alone, so a trim can delete them without reading them. The buffers are
+ * reused, so the visitor must not keep them.
  */
-export function indexRowsForChunk({ key, value: chunk }: SealedRow): SealedRow[] {
-  const store = key.readUInt32BE(1)
-  const references: SealedRow[] = []
+export function forEachIndexRow(
+  { key: chunkKey, value: chunk }: SealedRow,
+  visit: (key: Buffer, value: Buffer) => void,
+): void {
+  const store = chunkKey.readUInt32BE(1)
+  const offsetField = putBytes(reference, sealSize + 1, chunkKey, revisionOffsetInChunkKey)
   for (let at = eventsOffset; at < chunk.length; at = eventEnd(chunk, at)) {
     if (!hasIndexRow(chunk, at)) continue
-    const row = Buffer.allocUnsafe(chunkReferenceRowSize)
-    row[sealSize] = chunkReferenceTag
-    putUint16(row, putBytes(row, sealSize + 1, key, revisionOffsetInChunkKey), at)
-    const storedKey = chunk.subarray(at + eventHeaderSize, changeStart(chunk, at))
-    references.push(sealHistoryRow(changeIndexKeyOfUserKey(store, storedKey, uint48At(chunk, at + 1)), row))
+    const storedKey = { bytes: chunk, start: at + eventHeaderSize, end: changeStart(chunk, at) }
+    const key = encodeChangeIndexKey(store, storedKey, uint48At(chunk, at + 1), indexKeys.ofSize)
+    putUint16(reference, offsetField, at)
+    visit(key, sealHistoryRow(key, reference).value)
   }
-  return references
 }
+
+const indexKeys = new ScratchBuffer()
+const reference = Buffer.alloc(chunkReferenceRowSize, chunkReferenceTag)
 
 /**
  * Decodes a row of `historyChanges` that refers into a chunk. Returns undefined if the row contains the

@@ -9,7 +9,7 @@ import type { Overlay } from '../engine/overlay.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { TrimCommand } from '../model/history.ts'
 import type { Limits } from '../model/limits.ts'
-import { changeIndexKeyOfUserKey, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import { changeIndexKey, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import { type ChunkHeader, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
@@ -20,7 +20,7 @@ import {
   decodeChunkHeader,
   decodeChunkReference,
   eventsWithSeparateRows,
-  indexRowsForChunk,
+  forEachIndexRow,
   type TimelineEvent,
 } from './timeline.ts'
 
@@ -85,9 +85,8 @@ export async function planTrim(
       if (!shouldTrimChunk || hasReachedLimit()) return buildEdit(chunkHeader)
       const chunk = asBuffer(value)
       const { totalEventCount: eventCount, events } = eventsWithSeparateRows(chunk)
-      markForRemoval(
-        indexRowsForChunk({ key, value: chunk }).map((row) => obsoleteRowOf(row.key, row.value)),
-        removedIndexRows,
+      forEachIndexRow({ key, value: chunk }, (indexKey, reference) =>
+        markForRemoval([obsoleteRowOf(indexKey, reference)], removedIndexRows),
       )
       for (const { key, offsetInChunk } of events)
         if (offsetInChunk !== undefined)
@@ -121,7 +120,7 @@ async function separateChangeRows(
 ): Promise<ObsoleteRow[]> {
   const eventsWithKeys = events.map((event) => ({
     event,
-    key: changeIndexKeyOfUserKey(store, event.key, event.revision),
+    key: changeIndexKey(recordKey(store, event.key), event.revision),
   }))
   const rows = await readRows(
     eventsWithKeys.map(({ key }) => key),
@@ -130,6 +129,7 @@ async function separateChangeRows(
   return eventsWithKeys.flatMap(({ event, key }, at) => {
     const value = rows[at]
     // Two cases have no separate row to delete here. The row may be missing, or may only refer into a chunk.
+    // So it does not matter that `readRows` misses such a reference while it is in the overlay.
     // Also, a write over an expired key has two events, an `expire` and the write, but only one row. That row
     // belongs to the write, so the type check below skips the `expire`.
     if (value === undefined || decodeChunkReference(key, value) !== undefined) return []

@@ -12,7 +12,7 @@ import { Semaphore } from '../../runtime/semaphore.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import { rowLocation, storedKeyOf } from '../apply/steps.ts'
 import type { StateLevel } from '../engine/level.ts'
-import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import type { ReadonlyOverlay, RowLocation } from '../engine/overlay.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { GuardedRead } from '../engine/state-guard.ts'
 import { isExpired } from '../model/expiry.ts'
@@ -27,7 +27,7 @@ import { itemMetadataOf, itemOf, withoutValue } from './list.ts'
 
 export type KeyReadsOptions = {
   readonly database: StateLevel
-  readonly overlay: Omit<Overlay, 'put'>
+  readonly overlay: ReadonlyOverlay
   readonly stores: StoreTable
   readonly tombstones: Pick<TombstoneTable, 'all' | 'subrangesToRead'>
   /** Returns the log time at or before which records count as expired (`model/expiry.ts`). */

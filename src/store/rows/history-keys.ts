@@ -1,5 +1,6 @@
 // Encodes the LevelDB keys of a store's history. `history/histories.ts` explains the tables.
 
+import { putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { HistoryPosition } from '../model/history.ts'
 import { encode, u32 } from './layout.ts'
@@ -40,21 +41,28 @@ const valueKeyPrefixSize = 1 + 6
  * With revision 0 the result is a range bound, which sorts after the changes of all smaller keys.
  */
 export function changeIndexKey(rowKey: Uint8Array, revision: number): Buffer {
-  return changeIndexKeyOfUserKey(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storePrefixSize), revision)
+  const storedKey = { bytes: rowKey, start: storePrefixSize, end: rowKey.length }
+  return encodeChangeIndexKey(asBuffer(rowKey).readUInt32BE(1), storedKey, revision)
 }
 
-/** Like `changeIndexKey`, given the store's number and the user's key as it is stored. */
-export function changeIndexKeyOfUserKey(store: number, storedKey: Uint8Array, revision: number): Buffer {
-  let size = storePrefixSize + storedKey.length + changeSuffixSize
-  for (let at = 0; at < storedKey.length; at++) if (storedKey[at] === 0) size += 1
-  const key = Buffer.allocUnsafe(size)
+/** Like `changeIndexKey`, given the store's number and the user's key as it is stored, within other bytes. */
+export function encodeChangeIndexKey(
+  store: number,
+  { bytes, start, end }: { readonly bytes: Uint8Array; readonly start: number; readonly end: number },
+  revision: number,
+  allocate: (size: number) => Buffer = Buffer.allocUnsafe,
+): Buffer {
+  let size = storePrefixSize + (end - start) + changeSuffixSize
+  for (let at = start; at < end; at++) if (bytes[at] === 0) size += 1
+  const key = allocate(size)
   key[0] = historyTables.historyChanges
-  let end = key.writeUInt32BE(store, 1)
-  for (let at = 0; at < storedKey.length; at++) {
-    key[end++] = storedKey[at] ?? 0
-    if (storedKey[at] === 0) key[end++] = 0xff
+  let keyEnd = putUint32(key, 1, store)
+  for (let at = start; at < end; at++) {
+    const byte = bytes[at] ?? 0
+    key[keyEnd++] = byte
+    if (byte === 0) key[keyEnd++] = 0xff
   }
-  key.writeUIntBE(revision, key.writeUInt16BE(0, end), 6)
+  putUint48(key, putUint16(key, keyEnd, 0), revision)
   return key
 }
 

@@ -113,6 +113,39 @@ describe('the overlay, a write buffer and row cache in front of LevelDB', () => 
     ).toEqual(['d2'])
   })
 
+  it('lists an appended row until its batch is written, unless a later put has replaced the row', () => {
+    const overlay = new Overlay()
+    const list = (from: string, to: string) =>
+      overlay.unflushedRowsWithin(from, to).map(({ key, value }) => `${text(key)}=${text(value)}`)
+    for (const key of ['k3', 'k1', 'k2']) overlay.append(bytes(key), bytes('old'))
+    put(overlay, 'k1', undefined, false)
+    const firstBatch = overlay.takeDirtyRows()
+    put(overlay, 'k2', 'new', false)
+    overlay.append(bytes('k4'), bytes('old'))
+    expect(list('k', 'l')).toEqual(['k1=undefined', 'k2=new', 'k3=old', 'k4=old'])
+    expect([list('k3', 'k4'), list('a', 'k'), list('l', 'z')]).toEqual([['k3=old'], [], []])
+    expect(runToCompletion(firstBatch).map(({ key, value }) => `${text(key)}=${text(value)}`)).toEqual([
+      'k3=old',
+      'k1=old',
+      'k2=old',
+      'k1=undefined',
+    ])
+    runToCompletion(overlay.cacheFlushedRows())
+    expect(list('k', 'l')).toEqual(['k2=new', 'k4=old'])
+    expect([write(overlay), list('k', 'l'), overlay.bytes]).toEqual([['k4=old', 'k2=new'], [], 0])
+  })
+
+  it('writes appended rows of any size whole, across the blocks that hold them, and counts their memory', () => {
+    const overlay = new Overlay()
+    const rows = Array.from(
+      { length: 3000 },
+      (_, n) => [`${n}`.padEnd(n % 2100, 'k'), 'v'.repeat(n % 19)] as const,
+    )
+    for (const [key, value] of rows) overlay.append(bytes(key), bytes(value))
+    expect(overlay.bytes).toBeGreaterThan(rows.flat().join('').length)
+    expect(write(overlay)).toEqual(rows.map((row) => row.join('=')))
+  })
+
   it('evicts the oldest written rows when the row cache exceeds its size', () => {
     const overlay = new Overlay()
     const large = 'x'.repeat(500 * 1024)
