@@ -87,6 +87,9 @@ export function mayBeExpensive(bytes: Uint8Array): boolean {
  */
 const maxWorkOfCheapCommand = admissionWorkLimit / 15
 
+/** A command that reads more values is measured in the admission queue. */
+const maxValuesOfCheapCommand = 16
+
 /** Opening a range costs about as much as this many rows. */
 const seekCostInRows = 20
 
@@ -134,7 +137,7 @@ export class CommandCosts {
     const { appliedState, guard } = this.#options
     if (command.type === 'purgeHistory' || rangesOf(command, appliedState).length > 0) return false
     const valueLocations = this.#valuesReadBy(command)
-    if (valueLocations.length > appliedState.thresholds.warmReadKeys || guard.isStopped) return false
+    if (valueLocations.length > maxValuesOfCheapCommand || guard.isStopped) return false
     return (
       this.#workOnInMemoryTables(command) + this.#workOfValuesSync(valueLocations) <= maxWorkOfCheapCommand
     )

@@ -11,6 +11,9 @@ const maxSlowFraction = 1 / 8
 const movingAverageWindowReads = 64
 const threadPoolPeriodMs = 200
 
+/** The longest that a run of reads blocks the event loop, unless its last read is slow. */
+const maxRunMs = 3
+
 export class SlowReadDetector {
   readonly #clock: Clock
   /** The thread pool reads rows until this time on the monotonic clock. */
@@ -31,13 +34,32 @@ export class SlowReadDetector {
   timeRead<T>(run: () => T): T {
     const startedAt = this.#clock.monotonic()
     const row = run()
-    const endedAt = this.#clock.monotonic()
+    this.#record(startedAt, this.#clock.monotonic())
+    return row
+  }
+
+  /**
+   * Calls `read` with the numbers from 0 to below `count`, to read one row each on the event loop. Stops when
+   * `read` returns false, when reads have become slow, or after `maxRunMs`.
+   */
+  readWhileFast(count: number, read: (at: number) => boolean): void {
+    let now = this.#clock.monotonic()
+    const deadline = now + maxRunMs
+    for (let at = 0; at < count && now >= this.#useThreadPoolUntil && now <= deadline; at++) {
+      const startedAt = now
+      const mayContinue = read(at)
+      now = this.#clock.monotonic()
+      this.#record(startedAt, now)
+      if (!mayContinue) return
+    }
+  }
+
+  #record(startedAt: number, endedAt: number): void {
     this.#slowFraction +=
       ((endedAt - startedAt > slowReadMs ? 1 : 0) - this.#slowFraction) / movingAverageWindowReads
     if (this.#slowFraction > maxSlowFraction) {
       this.#useThreadPoolUntil = endedAt + threadPoolPeriodMs
       this.#slowFraction = 0
     }
-    return row
   }
 }

@@ -166,10 +166,10 @@ export const defaultThresholds = {
    */
   syncReadKeys: 64,
   /**
-   * While reads are fast, up to this many rows are read synchronously on the event loop, because handing so
-   * few rows to the thread pool would take longer.
+   * While reads are fast, up to this many rows are read synchronously on the event loop, because handing them
+   * to the thread pool would take longer.
    */
-  warmReadKeys: 16,
+  warmReadKeys: 1024,
   /**
    * When apply fetches a record, it also reads a value of up to this many bytes, without checking whether a
    * command needs the value. A larger value is read only if a command needs it.

@@ -36,12 +36,12 @@ import {
   type CommandFetch,
   fetchDroppedStoreRecords,
   fetchExpiredRecords,
-  fetchForTransaction,
   fetchForWriteSet,
   planKeyPurge,
 } from '../fetch.ts'
 import { fetchForRangeDelete } from '../range-fetch.ts'
 import { writeSenderOf } from '../steps.ts'
+import { fetchForTransaction } from '../transaction-fetch.ts'
 import {
   type AdminCommandState,
   type AdminDecision,

@@ -2,7 +2,7 @@
 // any operation fails.
 
 import assert from 'node:assert/strict'
-import type { Command, Operation, TransactionCondition } from '../../model/commands.ts'
+import type { Command, Condition, Operation, TransactionCondition } from '../../model/commands.ts'
 import { permits, permitsOperation } from '../../model/grants.ts'
 import {
   type CurrentRecord,
@@ -16,7 +16,7 @@ import {
 import { type OperationResult, rangeDeleted } from '../../model/outcomes.ts'
 import type { Principal } from '../../model/tokens.ts'
 import { isLockRecord, sparesLocks } from '../../rows/lock-rows.ts'
-import type { DeletedRange, Mutation } from '../changes.ts'
+import { type DeletedRange, largeValueBytes, type Mutation } from '../changes.ts'
 import { type DecisionGenerator, type HandlerContext, refused } from '../commit.ts'
 import type { FetchedRows } from '../record-fetch.ts'
 import { type LocatedKey, locateKey, type ReadContext } from '../steps.ts'
@@ -27,8 +27,10 @@ import { refuseIfTooLarge } from './range-delete.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
 
-/** The number of keys that a transaction handles before it yields. */
+/** The number of keys that the delete of a prefix handles before it yields. */
 const keysPerStep = 512
+
+const noConditions: readonly Condition[] = []
 
 /**
  * Decides a transaction, in the order that the API documents: the grants for both branches, the conditions,
@@ -38,37 +40,63 @@ const keysPerStep = 512
 export function* decideTransaction(transaction: Transaction, context: HandlerContext): DecisionGenerator {
   const { state, fetchedRows, token } = context
   const { if: conditions, then, else: elseBranch } = transaction
-  const isGranted = [...then, ...elseBranch].every((operation) =>
-    permitsOperation(token.principal, operation),
-  )
-  if (!isGranted || !permitsConditions(token.principal, conditions)) return refused('access-denied')
+  if (!permitsBranches(token.principal, transaction) || !permitsConditions(token.principal, conditions))
+    return refused('access-denied')
   const limit = state.limits.operations
   if ([conditions, then, elseBranch].some(({ length }) => length > limit))
     return refused('invalid-request', { limit })
-  const view = new TransactionView(transaction, context)
-  if (conditions.some((condition) => !fetchedRows.locationsByPart?.has(condition)))
-    return refused('no-such-store')
+  const { partLocations } = fetchedRows
+  assert(partLocations !== undefined, 'A transaction must be fetched before it is decided')
+  if (partLocations.conditions.includes(undefined)) return refused('no-such-store')
   const succeeded = areConditionsMet(transaction, state, fetchedRows)
+  const branch = succeeded ? then : elseBranch
+  const locations = succeeded ? partLocations.onSuccess : partLocations.onFailure
+  const view = new TransactionView(transaction, context)
   // The revision increases only if an operation needs a new revision. Reading keys and extending TTLs do not.
   let { revision } = state
   const results: OperationResult[] = []
-  for (const [index, operation] of (succeeded ? then : elseBranch).entries()) {
+  for (let index = 0; index < branch.length; index++) {
+    const operation = branch[index] as Operation
     const result =
-      operation.type === 'deletePrefix' ? yield* view.deletePrefix(operation) : view.runOperation(operation)
+      operation.type === 'deletePrefix'
+        ? yield* view.deletePrefix(operation)
+        : view.runOperation(operation, locations[index])
     if (result.type === 'refused') return { outcome: { ...result, index } }
     if (operations[operation.type].alwaysIncreasesRevision || 'revision' in result)
       revision = state.revision + 1
-    results.push(result)
-    yield
+    results.push(sharedWith(results[index - 1], result))
+    if (!isSmallWrite(operation) || (index + 1) % state.thresholds.recordsPerStep === 0) yield
   }
-  const changes = { mutations: yield* view.mutations(), ranges: view.ranges }
-  const quotaRefusal = refuseIfOverQuota(changes.mutations, context, changes.ranges)
+  const { mutationsByRowName, ranges } = view
+  const mutations = [...mutationsByRowName.values()].filter(
+    ({ before, after }) => (before ?? after) !== undefined,
+  )
+  const quotaRefusal = refuseIfOverQuota(mutations, context, ranges)
   if (quotaRefusal !== undefined) return { outcome: quotaRefusal }
   return {
     outcome: { type: 'transaction', revision, succeeded, results },
     revision,
-    changesPerRevision: [changes],
+    changesPerRevision: [{ mutations, mutationsByRowName, ranges }],
   }
+}
+
+/** Any other operation may have to read, compare or copy a large value. */
+function isSmallWrite(operation: Operation): boolean {
+  return (
+    operation.type === 'delete' || (operation.type === 'set' && operation.value.length <= largeValueBytes)
+  )
+}
+
+/** Returns the previous result if the two are equal writes, because the state keeps all results for retries. */
+function sharedWith(previous: OperationResult | undefined, result: OperationResult): OperationResult {
+  if (previous?.type === 'deleted' && result.type === 'deleted')
+    return previous.deleted === result.deleted ? previous : result
+  if (previous?.type !== 'set' || result.type !== 'set') return result
+  return previous.created === result.created && previous.changed === result.changed ? previous : result
+}
+
+export function permitsBranches(principal: Principal, { then, else: elseBranch }: Transaction): boolean {
+  return [...then, ...elseBranch].every((operation) => permitsOperation(principal, operation))
 }
 
 function permitsConditions(principal: Principal, conditions: readonly TransactionCondition[]): boolean {
@@ -82,10 +110,10 @@ function permitsConditions(principal: Principal, conditions: readonly Transactio
 export function areConditionsMet(
   transaction: Transaction,
   readContext: ReadContext,
-  { records, locationsByPart }: Pick<FetchedRows, 'records' | 'locationsByPart'>,
+  { records, partLocations }: Pick<FetchedRows, 'records' | 'partLocations'>,
 ): boolean {
-  return transaction.if.every((condition) => {
-    const location = locationsByPart?.get(condition)
+  return transaction.if.every((condition, at) => {
+    const location = partLocations?.conditions[at]
     return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
   })
 }
@@ -115,15 +143,15 @@ type PendingRecord = Omit<Mutation, 'after'> & { after: NewRecord | undefined }
 /** The state as the next operation sees it: the fetched rows with the changes of earlier operations. */
 class TransactionView {
   readonly ranges: DeletedRange[] = []
+  /** The changed records by row name, in the order of their first change. */
+  readonly mutationsByRowName = new Map<string, PendingRecord>()
   readonly #transaction: Transaction
   readonly #context: HandlerContext
-  /** The changed records by row name, in the order of their first change. */
-  readonly #pendingByRowName = new Map<string, PendingRecord>()
   /**
    * The pending changes that set or touch a record. A prefix delete searches only these instead of all
-   * pending changes, which may include 100,000 deletes.
+   * pending changes, which may include 100,000 deletes. A change is listed again if it follows a delete.
    */
-  readonly #pendingSetsAndTouches = new Set<PendingRecord>()
+  readonly #pendingSetsAndTouches: PendingRecord[] = []
   #returnedBytes = 0
 
   constructor(transaction: Transaction, context: HandlerContext) {
@@ -131,34 +159,22 @@ class TransactionView {
     this.#context = context
   }
 
-  runOperation(operation: KeyOperation): OperationResult | Refusal {
-    const location = this.#context.fetchedRows.locationsByPart?.get(operation)
+  runOperation(operation: KeyOperation, location: LocatedKey | undefined): OperationResult | Refusal {
     if (location === undefined) return { type: 'refused', code: 'no-such-store' }
     const { store, name } = location
-    const pendingRecord = this.#pendingByRowName.get(name)
+    const pendingRecord = this.mutationsByRowName.get(name)
     const lease =
       pendingRecord === undefined ? this.#context.state.leases.leaseOf(name) : pendingRecord.after?.lease
     const keyState = { store: store.definition, currentRecord: this.#currentRecord(name), lease }
-    const decision = decideOperation(operation, [], keyState, this.#context)
+    const decision = decideOperation(operation, noConditions, keyState, this.#context)
     if (decision.type === 'refused') return decision
     if (decision.type !== 'nothing')
       this.#stageRecord(location, decision.type === 'put' ? decision.record : undefined)
     return this.#chargeValueToReadLimit(decision.result)
   }
 
-  /** Returns one mutation for each record that the transaction has changed. */
-  *mutations(): DecisionGenerator<readonly Mutation[]> {
-    const allMutations: Mutation[] = []
-    for (const pendingRecord of this.#pendingByRowName.values()) {
-      if (pendingRecord.before === undefined && pendingRecord.after === undefined) continue
-      allMutations.push(pendingRecord)
-      if (allMutations.length % keysPerStep === 0) yield
-    }
-    return allMutations
-  }
-
   #currentRecord(name: string): CurrentRecord | undefined {
-    const pendingRecord = this.#pendingByRowName.get(name)
+    const pendingRecord = this.mutationsByRowName.get(name)
     if (pendingRecord === undefined)
       return undefinedIfExpired(this.#context.fetchedRows.records.get(name), this.#context.state)
     const { before, after } = pendingRecord
@@ -191,14 +207,15 @@ class TransactionView {
 
   #stageRecord(location: LocatedKey, record: NewRecord | undefined): void {
     const before = this.#context.fetchedRows.records.get(location.name)
-    const earlierChange = this.#pendingByRowName.get(location.name)
+    const earlierChange = this.mutationsByRowName.get(location.name)
     const after = record?.keepsPreviousValue
       ? recordAfterExpiryChange(record, before, earlierChange?.after)
       : record
     const pendingRecord = earlierChange ?? { store: location.store, location, before, after }
+    if (earlierChange === undefined) this.mutationsByRowName.set(location.name, pendingRecord)
+    if (after !== undefined && earlierChange?.after === undefined)
+      this.#pendingSetsAndTouches.push(pendingRecord)
     pendingRecord.after = after
-    this.#pendingByRowName.set(location.name, pendingRecord)
-    if (after !== undefined) this.#pendingSetsAndTouches.add(pendingRecord)
   }
 
   *deletePrefix(
