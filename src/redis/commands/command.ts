@@ -1,5 +1,6 @@
 // The types that describe a Redis command in the command table.
 
+import { operationLimits } from '../../protocol/rest.ts'
 import type { KeyView } from '../../service/scripts/key-view.ts'
 import type { Condition, Ttl } from '../../store/model/commands.ts'
 import type { OperationResult, Outcome } from '../../store/model/outcomes.ts'
@@ -45,7 +46,7 @@ export type CommandSpec = {
    */
   readonly run?: (args: Args, view: KeyView, context: RunContext) => RedisReply
   /**
-   * Converts the command to a single write of the store that needs no earlier read (a blind write). That is
+   * Converts the command to a write of the store that needs no earlier read (a blind write). That is
    * cheaper than evaluating `run` in a script. Returns undefined if the command needs `run` with these
    * arguments.
    */
@@ -70,19 +71,26 @@ export type CommandSpecs = Readonly<Record<string, CommandSpec>>
  */
 export type Command = { readonly name: string; readonly spec: CommandSpec; readonly args: Args }
 
+export type BlindOperation = { readonly key: Uint8Array } & (
+  | { readonly type: 'set'; readonly value: Uint8Array; readonly contentType: string; readonly ttl: Ttl }
+  | { readonly type: 'delete' }
+  | { readonly type: 'increment'; readonly delta: bigint; readonly ttl: Ttl; readonly strict: true }
+)
+
 export type BlindWrite = {
+  /** Only a write with one operation may have conditions. */
   readonly conditions: readonly Condition[]
-  readonly operation: { readonly key: Uint8Array } & (
-    | { readonly type: 'set'; readonly value: Uint8Array; readonly contentType: string; readonly ttl: Ttl }
-    | { readonly type: 'delete' }
-    | { readonly type: 'increment'; readonly delta: bigint; readonly ttl: Ttl; readonly strict: true }
-  )
+  /** Several operations run as one transaction. */
+  readonly operations: readonly BlindOperation[]
   /**
-   * Converts the write's outcome to the Redis reply. Returns undefined if the write was refused for a reason
-   * that Redis does not have. The caller then replies with the refusal's own error.
+   * Converts the outcomes of the operations to the Redis reply. Returns undefined if the write was refused for
+   * a reason that Redis does not have. The caller then replies with the refusal's own error.
    */
-  readonly replyForOutcome: (outcome: Outcome | OperationResult) => RedisReply | undefined
+  readonly replyForOutcomes: (outcomes: readonly (Outcome | OperationResult)[]) => RedisReply | undefined
 }
+
+/** A command with more keys than one transaction takes must run as a script, which has a higher limit. */
+export const maxBlindOperations = operationLimits.operations
 
 export const keyReadSpec = { keys: [1, 1, 1], access: 'read' } as const
 export const keyWriteSpec = { keys: [1, 1, 1], access: 'write' } as const

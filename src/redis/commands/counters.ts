@@ -11,8 +11,8 @@ const zeroValue = Buffer.from('0')
 /** A new counter gets the same content type as one that the store's `increment` operation creates. */
 const newCounterOptions = { contentType: 'text/plain' } as const
 
-const replyForOutcome: BlindWrite['replyForOutcome'] = (outcome) => {
-  if (outcome.type !== 'refused') return outcome.type === 'incremented' ? outcome.value : undefined
+const replyForOutcomes: BlindWrite['replyForOutcomes'] = ([outcome]) => {
+  if (outcome?.type !== 'refused') return outcome?.type === 'incremented' ? outcome.value : undefined
   if (outcome.code === 'not-a-number') return new RedisError(notIntegerMessage)
   return outcome.code === 'overflow' ? new RedisError(overflowMessage) : undefined
 }
@@ -35,9 +35,9 @@ function defineIncrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
       return sum
     },
     asBlindWrite: (args) => ({
-      operation: { type: 'increment', ...parseKeyAndDelta(args), ttl: 'none', strict: true },
+      operations: [{ type: 'increment', ...parseKeyAndDelta(args), ttl: 'none', strict: true }],
       conditions: [],
-      replyForOutcome,
+      replyForOutcomes,
     }),
   }
 }

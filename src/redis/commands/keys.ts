@@ -3,7 +3,14 @@
 import { RedisError, syntaxError } from '../resp/errors.ts'
 import { okReply } from '../resp/reply.ts'
 import { keywordOf, missingArgument, parseDatabaseNumber } from './arguments.ts'
-import { type CommandSpec, type CommandSpecs, keyReadSpec, valueUpdateSpec } from './command.ts'
+import {
+  type BlindWrite,
+  type CommandSpec,
+  type CommandSpecs,
+  keyReadSpec,
+  maxBlindOperations,
+  valueUpdateSpec,
+} from './command.ts'
 
 const existsCommand: CommandSpec = {
   arity: -2,
@@ -12,17 +19,22 @@ const existsCommand: CommandSpec = {
   run: (args, view) => args.slice(1).filter((key) => view.has(key)).length,
 }
 
+const countDeleted: BlindWrite['replyForOutcomes'] = (outcomes) =>
+  outcomes[0]?.type === 'deleted'
+    ? outcomes.filter((outcome) => outcome.type === 'deleted' && outcome.deleted).length
+    : undefined
+
 const deleteCommand: CommandSpec = {
   arity: -2,
   keys: [1, -1, 1],
   access: 'write',
   run: (args, view) => args.slice(1).filter((key) => view.delete(key)).length,
-  asBlindWrite: ([, key = missingArgument(), extraArg]) => {
-    if (extraArg !== undefined) return undefined
+  asBlindWrite: (args) => {
+    if (args.length - 1 > maxBlindOperations) return undefined
     return {
-      operation: { type: 'delete', key },
+      operations: args.slice(1).map((key) => ({ type: 'delete', key })),
       conditions: [],
-      replyForOutcome: (outcome) => (outcome.type === 'deleted' ? Number(outcome.deleted) : undefined),
+      replyForOutcomes: countDeleted,
     }
   },
 }

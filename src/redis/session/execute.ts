@@ -8,6 +8,7 @@ import { realClock } from '../../runtime/clock.ts'
 import { forEachYielding, itemsPerStep, TimeSlice } from '../../runtime/yielding.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import type { Script, ScriptCaller } from '../../service/scripts/types.ts'
+import type { Operation } from '../../store/model/commands.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import { missingArgument, splitEvalArgs, truncatedTextOf } from '../commands/arguments.ts'
 import { type BlindWrite, type Command, keysOf } from '../commands/command.ts'
@@ -36,9 +37,14 @@ export function isPlainRead({ spec }: Command): boolean {
 }
 
 async function executeBlindWrite(client: Client, write: BlindWrite): Promise<RedisReply> {
+  const [operation] = write.operations
+  if (operation === undefined || write.operations.length > 1) {
+    const [reply = null] = await writeInOneTransaction(client, [write])
+    return reply
+  }
   const permit = await client.authorize('write')
   const result = await client.server.service.writes.write(permit, {
-    operation: { store: permit.store, ...write.operation },
+    operation: { store: permit.store, ...operation },
     conditions: write.conditions,
   })
   client.writeTiming = result.timing
@@ -50,37 +56,38 @@ async function executeBlindWrite(client: Client, write: BlindWrite): Promise<Red
     (outcome.type === 'deleted' && outcome.deleted)
   )
     client.tracking.recordOwnWrite(outcome.revision)
-  const reply = write.replyForOutcome(outcome)
-  return reply !== undefined
-    ? reply
-    : assert.fail(`${write.operation.type} resulted in ${result.unwrap().type}`)
+  const reply = write.replyForOutcomes([outcome])
+  return reply !== undefined ? reply : assert.fail(`${operation.type} resulted in ${result.unwrap().type}`)
 }
 
 /**
- * Executes pipelined, unconditional writes to different keys as one transaction. Redis executes a pipeline in
- * order, and separate commands could overtake each other on their way into the log.
+ * Executes unconditional writes to different keys as one transaction. Redis executes a pipeline in order,
+ * and separate commands could overtake each other on their way into the log.
  */
 export async function writeInOneTransaction(
   client: Client,
   writes: readonly BlindWrite[],
 ): Promise<readonly RedisReply[]> {
   const permit = await client.authorize('write')
+  const { store } = permit
+  const onSuccess: Operation[] = []
+  for (const { operations } of writes)
+    for (const operation of operations) onSuccess.push({ store, ...operation })
   const result = await client.server.service.transactions.execute(
     permit,
-    {
-      conditions: [],
-      onSuccess: writes.map(({ operation }) => ({ store: permit.store, ...operation })),
-      onFailure: [],
-    },
+    { conditions: [], onSuccess, onFailure: [] },
     { waitsAfterDisconnect: true },
   )
   client.writeTiming = result.timing
   if (client.span?.isRecorded) addWritePhaseSpans(client.span, result.timing, performance.now())
   const { results, revision } = result.unwrap()
   client.tracking.recordOwnWrite(revision)
-  return writes.map(
-    ({ replyForOutcome: reply }, at) => reply(results[at] ?? assert.fail('Every write has a result')) ?? null,
-  )
+  assert(results.length === onSuccess.length, 'Every operation has a result')
+  let end = 0
+  return writes.map(({ operations, replyForOutcomes }) => {
+    end += operations.length
+    return replyForOutcomes(results.slice(end - operations.length, end)) ?? null
+  })
 }
 
 /**

@@ -3,7 +3,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
-import type { BlindWrite, Command } from '../commands/command.ts'
+import { type BlindWrite, type Command, maxBlindOperations } from '../commands/command.ts'
 import { affectsWholeGroup, errorReply, RedisError, resultOrErrorReply } from '../resp/errors.ts'
 import { okReply, type RedisReply } from '../resp/reply.ts'
 import type { Client } from './client.ts'
@@ -35,10 +35,11 @@ export function nextGroup(
   // A mixed group must run as a script, which costs more than a group of only reads or only blind writes
   // (writes that need no earlier read). So if more than half of the commands, from the start, are of one of
   // these two kinds, they form their own group.
-  const blindWrites = leadingBlindWrites(commands)
+  const { blindWrites, isFull } = leadingBlindWrites(commands)
+  if (isFull && blindWrites.length === 1) return undefined
   // The blind writes get no group of their own if another `SET` follows them, for example one that repeats a
   // key. That `SET` would need a second commit. One script for all commands needs only one.
-  if (2 * blindWrites.length > commands.length && commands[blindWrites.length]?.name !== 'SET')
+  if (isFull || (2 * blindWrites.length > commands.length && commands[blindWrites.length]?.name !== 'SET'))
     return { commands: commands.slice(0, blindWrites.length), blindWrites }
   const leadingReadCount = commands.findIndex((command) => !isPlainRead(command))
   return { commands: 2 * leadingReadCount > commands.length ? commands.slice(0, leadingReadCount) : commands }
@@ -70,16 +71,25 @@ function leadingKeyCommands(
   return requestCount < 2 ? [] : commands.slice(0, completeCommandCount)
 }
 
-function leadingBlindWrites(commands: readonly Command[]): readonly BlindWrite[] {
-  const blindWrites = new Map<string, BlindWrite>()
+/** `isFull` says that the next command is such a write too, but does not fit into their transaction. */
+function leadingBlindWrites(commands: readonly Command[]): {
+  readonly blindWrites: readonly BlindWrite[]
+  readonly isFull: boolean
+} {
+  const blindWrites: BlindWrite[] = []
+  const writtenKeys = new Set<string>()
+  let operationCount = 0
   for (const { spec, args } of commands) {
     const write = resultOrErrorReply(() => spec.asBlindWrite?.(args))
     if (write === undefined || write instanceof RedisError || write.conditions.length > 0) break
-    const name = toLatin1(write.operation.key)
-    if (blindWrites.has(name)) break
-    blindWrites.set(name, write)
+    operationCount += write.operations.length
+    if (operationCount > maxBlindOperations) return { blindWrites, isFull: true }
+    const keys = write.operations.map(({ key }) => toLatin1(key))
+    if (keys.some((key) => writtenKeys.has(key))) break
+    for (const key of keys) writtenKeys.add(key)
+    blindWrites.push(write)
   }
-  return [...blindWrites.values()]
+  return { blindWrites, isFull: false }
 }
 
 /**

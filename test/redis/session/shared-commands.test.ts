@@ -75,6 +75,60 @@ describe('Redis requests from several connections for the same key', () => {
   })
 })
 
+describe('MSET and DEL of many keys', () => {
+  const keys = (prefix: string, count: number) => range(count).map((at) => `${prefix}${at}`)
+  const mset = (names: readonly string[]) => ['MSET', ...names.flatMap((key) => [key, 'v'])]
+
+  /** `logged` returns the commands since its last call: the size of a transaction, or else the type. */
+  async function serveAndRecord() {
+    const { node, open } = await serve()
+    const client = await open()
+    const calls = vi.spyOn(node, 'execute').mock.calls
+    const logged = () =>
+      calls
+        .splice(0)
+        .map(([command]) => (command.type === 'transaction' ? command.then.length : command.type))
+    return { client, logged }
+  }
+
+  it('are one transaction up to 1,000 keys, and a script beyond that', async () => {
+    const { client, logged } = await serveAndRecord()
+    expect(await client.send(mset(keys('a', 1000)))).toBe('+OK')
+    expect(await client.send(['DEL', 'a0', 'a0', 'missing', ...keys('a', 997)])).toBe(':997')
+    expect(logged()).toEqual([1000, 1000])
+    expect(await client.send(mset(keys('b', 1001)))).toBe('+OK')
+    expect(await client.send(['DEL', ...keys('b', 1001)])).toBe(':1001')
+    expect(logged()).not.toContain(1001)
+  })
+
+  it('fill transactions in a pipeline, and each gets its own reply', async () => {
+    const { client, logged } = await serveAndRecord()
+    await client.send(mset(keys('a', 700)))
+    logged()
+    const commands = [
+      ['DEL', ...keys('a', 400)],
+      ['INCR', 'n'],
+      ['DEL', ...keys('a', 999).slice(400)],
+      ['DEL', 'x', 'y'],
+      ['MSET', 'k', 'first', 'k', 'last'],
+    ]
+    expect(await client.pipeline(commands)).toEqual([':400', ':1', ':300', ':0', '+OK'])
+    expect(logged()).toEqual([1000, 4])
+    expect(await client.send('GET k')).toBe('$last')
+  })
+
+  it('write nothing if one value is refused, and fail no other command of the pipeline', async () => {
+    const { client } = await serveAndRecord()
+    await client.send(['AUTH', 'small', secrets.admin])
+    expect(await client.pipeline(['MSET a 1 b 2', 'MSET c 3 d longer-than-ten', 'MSET e 5 f'])).toEqual([
+      '+OK',
+      expect.stringMatching(/^-UNSUPPORTED .* 10 bytes/),
+      expect.stringMatching(/^-ERR wrong number of arguments for 'mset'/),
+    ])
+    expect(await client.send('EXISTS a b c d e')).toBe(':2')
+  })
+})
+
 it('the writes of a Redis pipeline are committed together at one revision, so that none overtakes another', async () => {
   const { node, open } = await serve()
   const client = await open()
