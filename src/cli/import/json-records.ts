@@ -21,7 +21,8 @@ export type JsonRecord = {
   readonly fields: Readonly<Record<string, unknown>>
 }
 
-const [tab, lineFeed, carriageReturn, space, quote, comma, backslash] = Buffer.from('\t\n\r ",\\')
+const quote = 0x22
+const [tab, lineFeed, carriageReturn, space, comma, backslash] = Buffer.from('\t\n\r ,\\')
 const [openArray, closeArray, openObject, closeObject] = Buffer.from('[]{}')
 
 /**
@@ -154,12 +155,11 @@ class RecordSplitter {
    */
   #scanRecordBytes(chunk: Buffer, startOffset: number, record: UnfinishedRecord): number {
     for (let offset = startOffset; offset < chunk.length; offset++) {
-      const byte = chunk[offset]
       if (this.#isInString) {
-        if (byte === quote && !this.#isEscaped) this.#isInString = false
-        this.#isEscaped = byte === backslash && !this.#isEscaped
+        offset = this.#skipString(chunk, offset)
         continue
       }
+      const byte = chunk[offset]
       this.#countLine(byte)
       if (byte === quote) this.#isInString = true
       else if (byte === closeObject || byte === closeArray) this.#bracketDepth -= 1
@@ -173,6 +173,27 @@ class RecordSplitter {
       if (this.#bracketDepth === 0) return offset + 1
     }
     return chunk.length
+  }
+
+  /**
+   * Returns the position of the quote that ends the current string, or the chunk's end. It searches for quotes
+   * instead of reading each byte, because most bytes of a file are in strings.
+   */
+  #skipString(chunk: Buffer, startOffset: number): number {
+    let from = this.#isEscaped ? startOffset + 1 : startOffset
+    for (;;) {
+      const quoteOffset = chunk.indexOf(quote, from)
+      const end = quoteOffset === -1 ? chunk.length : quoteOffset
+      let firstBackslash = end
+      while (firstBackslash > from && chunk[firstBackslash - 1] === backslash) firstBackslash -= 1
+      const isEndEscaped = (end - firstBackslash) % 2 === 1
+      if (quoteOffset === -1 || !isEndEscaped) {
+        this.#isInString = quoteOffset === -1
+        this.#isEscaped = isEndEscaped
+        return end
+      }
+      from = end + 1
+    }
   }
 }
 
