@@ -245,7 +245,11 @@ export class RangeScan {
     const ranges = oldestTombstone.ranges
       .filter(({ to }) => to > collectedTo)
       .map((range) => narrowRange(keyRangeOf(range), start, undefined))
+    // The delete has usually left its range in the key index. If not, loading it would save no read.
     const readRows = this.#rowReader(ranges)
+    const read = this.#source.slowReads.prefersThreadPool
+      ? readRows
+      : this.#indexReader(readRows, { timeSlice: this.#timeSlice, loadableRanges: 0 })
     const hiddenRows: HiddenRows = { rowNames: [], nextRowName: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
     const visitRecord: RecordVisitor = ({ name }, metadata) => {
@@ -257,7 +261,7 @@ export class RangeScan {
       rows -= 1
       return hiddenRows.nextRowName === undefined
     }
-    for (const range of ranges) if (!(await readRows(nameRangeOf(range), visitRecord))) break
+    for (const range of ranges) if (!(await read(nameRangeOf(range), visitRecord))) break
     this.hiddenRows = hiddenRows
   }
 
@@ -304,17 +308,17 @@ export class RangeScan {
   }
 
   /** Returns a reader that takes the records from the key index, and the rest from `readRows`. */
-  #indexReader(readRows: RangeReader): RangeReader {
+  #indexReader(readRows: RangeReader, scan = this.#indexScan): RangeReader {
     const { keyIndex, slowReads, readContext } = this.#source
     return async (range, visitRecord) => {
       // A small delete reads its rows synchronously. If reads are slow, a scan must first bring them into memory.
       let rowsLeft = readContext.limits.smallRangeKeys
       if (
         slowReads.prefersThreadPool &&
-        (await keyIndex.visit(range, this.#indexScan, () => --rowsLeft >= 0)) !== 'stopped'
+        (await keyIndex.visit(range, scan, () => --rowsLeft >= 0)) !== 'stopped'
       )
         return readRows(range, visitRecord)
-      const result = await keyIndex.visit(range, this.#indexScan, (record) => visitRecord(record, record))
+      const result = await keyIndex.visit(range, scan, (record) => visitRecord(record, record))
       return typeof result === 'string' ? result === 'complete' : readRows(result.unindexed, visitRecord)
     }
   }

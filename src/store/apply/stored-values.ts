@@ -10,6 +10,7 @@ import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
 import type { HashedDeferredRow } from '../engine/digest.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { NewRecord } from '../model/operations.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import {
@@ -31,6 +32,10 @@ type StoredValuesOptions = {
   readonly overlay: Pick<Overlay, 'getIgnoringPendingChanges' | 'unflushedValueOf'>
   /** How many more bytes may wait in memory for the next batch. */
   readonly freeOverlayBytes: () => number
+  /** See `KeyIndex.hasNoRow`. */
+  readonly hasNoRow: (name: string) => boolean
+  /** Times the reads of records, so that a scan notices when the rows that it finds are not in memory. */
+  readonly slowReads: Pick<SlowReadDetector, 'timeRead'>
   /** Called with the error of a failed read. Returns the error to throw. */
   readonly onError: (error: unknown) => unknown
 }
@@ -150,16 +155,17 @@ export class StoredValues {
   }
 
   /**
-   * Reads a record synchronously, even if a tombstone hides it. The read is fast, because the record was just
-   * fetched and is still cached.
+   * Reads a record synchronously, even if a tombstone hides it. The read is usually fast, because the
+   * record was fetched or indexed a short time ago.
    */
   readRecordSync(location: RowLocation): RecordView | FetchedRecord | undefined {
-    const { database, overlay, onError } = this.#options
+    const { database, overlay, hasNoRow, slowReads, onError } = this.#options
     const { key, name } = location
     const overlayRow = overlay.getIgnoringPendingChanges(name)
     if (overlayRow !== undefined) return overlayRow.value && new RecordView(overlayRow.value)
+    if (hasNoRow(name)) return undefined
     try {
-      const rowOrPointer = (database.stored ?? database).getSync(key)
+      const rowOrPointer = slowReads.timeRead(() => (database.stored ?? database).getSync(key))
       if (rowOrPointer === undefined) return undefined
       if (!isPointer(rowOrPointer)) return new RecordView(checkRecord(key, rowOrPointer))
       const metadata = metadataInPointer(key, rowOrPointer)

@@ -240,4 +240,18 @@ export const commands: readonly Mutant[] = [
     'store.bytes > maxBytes',
     withFaults(['transfer'], { leases: true, clients: 1 }),
   ),
+  mutantOf(
+    'leaves a new key out of the key index',
+    'store/apply/key-index.ts',
+    'else this.#leaves.set(unflushedRecordOf(name, row))',
+    'else if (!this.#leaves.lacks(name)) this.#leaves.set(unflushedRecordOf(name, row))',
+    withFaults(['transfer'], { leases: true, clients: 1 }),
+  ),
+  mutantOf(
+    'loads the key index without the unflushed rows',
+    'store/apply/key-index.ts',
+    'this.#mergeRecords(page, new Set(unflushedNames))',
+    'this.#mergeRecords(page, new Set())',
+    withFaults(['clean restart'], { leases: true, clients: 1 }),
+  ),
 ]
