@@ -98,12 +98,11 @@ export class KeyIndex {
     let hasLoaded = false
     for (let start = from; start < to;) {
       const rest = { from: start, to }
-      if (!this.#leaves.covers(start) && readContext.thresholds.keyIndexBytes > 0) {
-        if (hasLoaded || scan.loadableRanges-- > 0) {
-          await scan.beforeLoad?.()
-          await this.#loadOnce(rest, !hasLoaded)
-          hasLoaded = true
-        }
+      const isGap = !this.#leaves.covers(start)
+      if (isGap && readContext.thresholds.keyIndexBytes > 0 && (hasLoaded || scan.loadableRanges-- > 0)) {
+        await scan.beforeLoad?.()
+        await this.#loadOnce(rest, !hasLoaded)
+        hasLoaded = true
       }
       const part = this.#leaves.read(rest, clock.monotonic())
       if (part === undefined) return { unindexed: rest }

@@ -245,11 +245,10 @@ export class RangeScan {
     const ranges = oldestTombstone.ranges
       .filter(({ to }) => to > collectedTo)
       .map((range) => narrowRange(keyRangeOf(range), start, undefined))
-    // The delete has usually left its range in the key index. If not, loading it would save no read.
     const readRows = this.#rowReader(ranges)
-    const read = this.#source.slowReads.prefersThreadPool
-      ? readRows
-      : this.#indexReader(readRows, { timeSlice: this.#timeSlice, loadableRanges: 0 })
+    // The delete has usually left its range in the key index. If not, loading it would save no read.
+    const readIndex = this.#indexReader(readRows, this.#scanWithoutLoads())
+    const read = this.#source.slowReads.prefersThreadPool ? readRows : readIndex
     const hiddenRows: HiddenRows = { rowNames: [], nextRowName: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
     const visitRecord: RecordVisitor = ({ name }, metadata) => {
@@ -309,18 +308,24 @@ export class RangeScan {
 
   /** Returns a reader that takes the records from the key index, and the rest from `readRows`. */
   #indexReader(readRows: RangeReader, scan = this.#indexScan): RangeReader {
-    const { keyIndex, slowReads, readContext } = this.#source
+    const { keyIndex, slowReads } = this.#source
     return async (range, visitRecord) => {
       // A small delete reads its rows synchronously. If reads are slow, a scan must first bring them into memory.
-      let rowsLeft = readContext.limits.smallRangeKeys
-      if (
-        slowReads.prefersThreadPool &&
-        (await keyIndex.visit(range, scan, () => --rowsLeft >= 0)) !== 'stopped'
-      )
+      if (slowReads.prefersThreadPool && !(await this.#isLargeInIndex(range)))
         return readRows(range, visitRecord)
       const result = await keyIndex.visit(range, scan, (record) => visitRecord(record, record))
       return typeof result === 'string' ? result === 'complete' : readRows(result.unindexed, visitRecord)
     }
+  }
+
+  async #isLargeInIndex(range: RowNameRange): Promise<boolean> {
+    const { keyIndex, readContext } = this.#source
+    let rowsLeft = readContext.limits.smallRangeKeys
+    return (await keyIndex.visit(range, this.#scanWithoutLoads(), () => --rowsLeft >= 0)) === 'stopped'
+  }
+
+  #scanWithoutLoads(): IndexScan {
+    return { timeSlice: this.#timeSlice, loadableRanges: 0 }
   }
 
   /** Returns a reader of the rows in LevelDB and the overlay, for any part of these ranges. */
