@@ -52,6 +52,15 @@ type VisitResult = 'complete' | 'stopped' | { readonly unindexed: RowNameRange }
  */
 export const maxLoadedRangesPerCommand = 8
 
+/**
+ * The sizes of the pages that a scan loads, in full leaves. The first load of a range may go beyond the range.
+ * It is tiny, because a lone delete must not pay for its neighbours. If the range begins in a leaf, the deletes
+ * probably advance through adjacent ranges, so the page is larger. Further pages end with the range.
+ */
+const leavesPerPage = { first: 1 / 16, adjacent: 1 / 2, further: 4 } as const
+
+type PageType = keyof typeof leavesPerPage
+
 /** A leaf is dropped if no scan has used it for this many milliseconds. */
 const maxIdleMs = 60_000
 
@@ -101,7 +110,7 @@ export class KeyIndex {
       const isGap = !this.#leaves.covers(start)
       if (isGap && readContext.thresholds.keyIndexBytes > 0 && (hasLoaded || scan.loadableRanges-- > 0)) {
         await scan.beforeLoad?.()
-        await this.#loadOnce(rest, !hasLoaded)
+        await this.#loadOnce(rest, hasLoaded ? 'further' : start === from ? 'first' : 'adjacent')
         hasLoaded = true
       }
       const part = this.#leaves.read(rest, clock.monotonic())
@@ -156,27 +165,24 @@ export class KeyIndex {
     else this.#leaves.set(unflushedRecordOf(name, row))
   }
 
-  #loadOnce(range: RowNameRange, isFirstPage: boolean): Promise<void> {
+  #loadOnce(range: RowNameRange, pageType: PageType): Promise<void> {
     return this.#loads.getOrInsertComputed(range.from, () =>
       this.#options.database.lock
-        .read(() => this.#loadPage(range, isFirstPage))
+        .read(() => this.#loadPage(range, pageType))
         .finally(() => this.#loads.delete(range.from)),
     )
   }
 
-  /**
-   * Loads the start of a range, if it can. The caller holds the read lock. The first page is short, and may go
-   * beyond the range, because neighbouring ranges are often deleted next.
-   */
-  async #loadPage({ from, to }: RowNameRange, isFirstPage: boolean): Promise<void> {
+  /** Loads the start of a range, if it can. The caller holds the read lock. */
+  async #loadPage({ from, to }: RowNameRange, pageType: PageType): Promise<void> {
     const { database, overlay, readContext, clock } = this.#options
     const { keyIndexLeafKeys, keyIndexUnflushedRows } = readContext.thresholds
     const storeEnd = endOfStore(from)
-    const limit = this.#leaves.endOfGap(from, isFirstPage || storeEnd < to ? storeEnd : to)
+    const limit = this.#leaves.endOfGap(from, pageType !== 'further' || storeEnd < to ? storeEnd : to)
     if (limit <= from) return
     const { page, isLast } = await readPage(database.stored ?? database, {
       ...keyRangeOf({ from, to: limit }),
-      limit: isFirstPage ? Math.ceil(keyIndexLeafKeys / 2) : 8 * keyIndexLeafKeys,
+      limit: Math.ceil(leavesPerPage[pageType] * keyIndexLeafKeys),
     })
     // Nothing below may wait, because a put in between would be lost.
     const [lastKey] = page.at(-1) ?? []

@@ -191,7 +191,7 @@ export const defaultThresholds = {
    * command may delete. With 0 there is no index.
    */
   keyIndexBytes: 64 * mebibyte,
-  /** The most keys in one leaf of the key index. The load of a small range reads half as many rows. */
+  /** The most keys in one leaf of the key index. The sizes of the pages that it loads follow from this. */
   keyIndexLeafKeys: 128,
   /** The key index does not load a page whose range has more unflushed rows, because it cannot yield in a page. */
   keyIndexUnflushedRows: 10_000,

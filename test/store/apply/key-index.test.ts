@@ -88,17 +88,22 @@ describe('the rows that a range delete reads', () => {
   it('are none if it is refused for too many keys after a prefetch, which stops at that limit', async () => {
     await using testStates = new TestStates()
     const options = { limits: { ...limits, rangeKeys: 20 } }
-    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(200), options)
-    expect(await prefetch()).toBe(64)
+    const { machine, prefetch, rowsRead } = await setUp(testStates, fill(600), options)
+    expect(await prefetch()).toBe(8 + 512)
     expect([await machine.run(range()), rowsRead()]).toMatchObject([[{ code: 'range-too-large' }], 0])
   })
 
-  it('include a few neighbours of a small range, whose deletes then read nothing', async () => {
+  it('include few neighbours of a lone range, and more if adjacent ranges are deleted', async () => {
     await using testStates = new TestStates()
-    const { machine, rowsRead } = await setUp(testStates, fill(200))
-    expect([await machine.run(range('r/000')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 64])
-    expect([await machine.run(range('r/005')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 0])
-    expect([await machine.run(range('r/006')), rowsRead()]).toMatchObject([[{ deleted: 10 }], 64])
+    const folders = Array.from({ length: 40 }, (_, n) => `r/${10 + n}/`)
+    const writes = folders.flatMap((prefix) => fill(3, prefix))
+    const { machine, rowsRead } = await setUp(testStates, writes)
+    const rows: number[] = []
+    for (const prefix of ['r/40/', ...folders.slice(0, 5)]) {
+      expect(await machine.run(range(prefix))).toMatchObject([{ deleted: 3 }])
+      rows.push(rowsRead())
+    }
+    expect(rows).toEqual([8, 8, 0, 64, 0, 0])
   })
 
   it('are read once if a prefetch of the range is still running', async () => {
