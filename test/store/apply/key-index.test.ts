@@ -145,19 +145,42 @@ describe('loading a range', () => {
   it('pauses while a different range delete is applied', async () => {
     await using testStates = new TestStates()
     const { clock, blockNextPause } = pausingClock()
-    const { machine, prefetch, rowsRead } = await setUp(testStates, [...fill(20, 'a/'), ...fill(50)], {
+    const { machine, prefetch } = await setUp(testStates, [...fill(20, 'a/'), ...fill(50)], {
       clock,
     })
     const pause = blockNextPause()
     const applying = machine.run(range(), range('a/'))
     const resume = await pause
-    rowsRead()
-    const reading = prefetch(range('a/'))
+    let isRead = false
+    const reading = prefetch(range('a/')).then(() => (isRead = true))
     for (let turns = 0; turns < 100; turns++) await turn()
-    expect(rowsRead()).toBe(0)
+    const wasRead = isRead
     resume()
-    expect(await applying).toMatchObject([{ deleted: 50 }, { deleted: 20 }])
+    expect([wasRead, await applying]).toMatchObject([false, [{ deleted: 50 }, { deleted: 20 }]])
     await reading
+  })
+
+  it.each(['before', 'after'])('%s a renewal whose row is deferred, finds the new expiry', async (when) => {
+    await using testStates = new TestStates()
+    const writes = [...fill(3), set('r/0001', 'v'.repeat(20_000), { ttl: 100 })]
+    const { machine, state, prefetch } = await setUp(testStates, writes, { overlayBytes: 10_000 })
+    if (when === 'before') await prefetch()
+    await machine.run({ type: 'touch', token, store, key: bytes('r/0001'), ttl: 10_000, conditions: [] })
+    if (when === 'after') await prefetch()
+    expect(await machine.runAt(state.time + 1000, range())).toMatchObject([{ deleted: 3 }])
+  })
+
+  it('adds no leaf where a concurrent load has added one', async () => {
+    await using testStates = new TestStates()
+    const sizes: number[] = []
+    for (const isConcurrent of [false, true]) {
+      const { state, prefetch } = await setUp(testStates, fill(6))
+      const inner = prefetch(range('r/0003'))
+      if (!isConcurrent) await inner
+      await Promise.all([inner, prefetch()])
+      sizes.push(state.keyIndexBytes)
+    }
+    expect(sizes[1]).toBe(sizes[0])
   })
 
   it('ignores a range of rows that are no records', async () => {
