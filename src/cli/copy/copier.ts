@@ -33,6 +33,8 @@ type KeyWithDecision = {
   readonly result: KeyResult
 }
 
+type TargetMetadata = ReadonlyMap<string, KeyMetadata | 'invalid-key'>
+
 /** A key that is about to be written. `targetRevision` is 0 if the target does not exist. */
 type PendingWrite = { readonly entry: Entry; readonly result: KeyResult; readonly targetRevision: number }
 
@@ -98,7 +100,8 @@ export class Copier {
     const isMoveWithinStore = job.verb === 'move' && job.source.store === job.target.store
     let totalGrowth = noGrowth
     for await (const group of this.#listSourceKeysInGroups()) {
-      const keysWithDecisions = await this.#decideKeys(group, (key) => this.#sourceStore.get(key))
+      const targets = await this.#fetchTargetMetadata(group.map(({ key }) => key))
+      const keysWithDecisions = await this.#decideKeys(group, targets, (key) => this.#sourceStore.get(key))
       yield keysWithDecisions.map(({ source, target, result }) => {
         if (result.action === 'skip') return result
         const targetGrowth = growthOf(Buffer.byteLength(result.to), {
@@ -175,12 +178,11 @@ export class Copier {
   }
 
   /**
-   * Returns the metadata of each target key that exists. It uses a listing, because only a listing gives a
-   * value's size without the value.
+   * Returns the metadata of each target of these keys that exists, by the target's key. It uses a listing,
+   * because only a listing gives a value's size without the value.
    */
-  async #fetchTargetMetadata(
-    keys: readonly string[],
-  ): Promise<ReadonlyMap<string, KeyMetadata | 'invalid-key'>> {
+  async #fetchTargetMetadata(sourceKeys: readonly string[]): Promise<TargetMetadata> {
+    const keys = sourceKeys.map((key) => targetKey(this.job, key))
     const metadataByKey = new Map<string, KeyMetadata | 'invalid-key'>()
     const existenceByIndex = await Promise.all(
       keys.map((key) =>
@@ -199,10 +201,10 @@ export class Copier {
 
   async #decideKeys(
     sources: readonly KeyMetadata[],
+    targetMetadataByKey: TargetMetadata,
     readValue: (key: string) => Promise<Uint8Array | undefined>,
   ): Promise<KeyWithDecision[]> {
     const { job } = this
-    const targetMetadataByKey = await this.#fetchTargetMetadata(sources.map(({ key }) => targetKey(job, key)))
     const decisions = sources.map(async (source) => {
       const newKey = targetKey(job, source.key)
       const target = targetMetadataByKey.get(newKey)
@@ -247,13 +249,18 @@ export class Copier {
    * written between the read and the transaction.
    */
   async #tryTransfer(keys: readonly string[]): Promise<readonly KeyResult[] | undefined> {
-    const sourceEntries = await Promise.all(keys.map((key) => this.#sourceStore.getEntry(key)))
+    // The reads of both sides share one request, and so one round trip between the nodes.
+    const [sourceEntries, targets] = await Promise.all([
+      Promise.all(keys.map((key) => this.#sourceStore.getEntry(key))),
+      this.#fetchTargetMetadata(keys),
+    ])
     const entries = new Map(
       sourceEntries.flatMap((entry) => (entry === undefined ? [] : [[entry.key, entry] as const])),
     )
     if (entries.size === 0) return []
     const keysWithDecisions = await this.#decideKeys(
       Array.from(entries.values(), entryMetadata),
+      targets,
       async (key) => entries.get(key)?.value,
     )
     const pendingWrites = keysWithDecisions.flatMap(({ target, result }): PendingWrite[] => {
