@@ -111,9 +111,15 @@ describe('MSET and DEL of many keys', () => {
       ['DEL', ...keys('a', 999).slice(400)],
       ['DEL', 'x', 'y'],
       ['MSET', 'k', 'first', 'k', 'last'],
+      ['DEL', 'z'],
     ]
-    expect(await client.pipeline(commands)).toEqual([':400', ':1', ':300', ':0', '+OK'])
-    expect(logged()).toEqual([1000, 4])
+    expect(await client.pipeline(commands)).toEqual([':400', ':1', ':300', ':0', '+OK', ':0'])
+    expect(logged()).toEqual([1000, 5])
+    await client.pipeline([
+      ['DEL', ...keys('b', 600)],
+      ['DEL', ...keys('c', 600)],
+    ])
+    expect(logged()).toEqual([600, 600])
     expect(await client.send('GET k')).toBe('$last')
   })
 
