@@ -13,7 +13,7 @@ import type {
 import { TrivetError } from '../protocol/errors.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
-import type { Outcome } from '../store/model/outcomes.ts'
+import type { OperationResult, Outcome } from '../store/model/outcomes.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
 import type { LogTime, WallOffsets } from '../store/model/times.ts'
 import type { Token } from '../store/model/tokens.ts'
@@ -112,8 +112,38 @@ export type ErrorMessage =
  * these two fields are sent once for each run of results, in `sharedResultFields`.
  */
 export type ResultsMessage = {
-  readonly outcomes: readonly (Outcome | ErrorMessage)[]
+  readonly outcomes: readonly (OutcomeMessage | ErrorMessage)[]
   readonly sharedResultFields: readonly SharedResultFields[]
+}
+
+/**
+ * Equal results of a transaction are usually one object, which is then sent once. `repeatCounts` says how often
+ * each result occurs in a row.
+ */
+type OutcomeMessage = Outcome & { readonly repeatCounts?: readonly number[] }
+
+/** Fewer results are sent as they are. */
+const minResultsToFold = 16
+
+function foldResults(outcome: Outcome): OutcomeMessage {
+  if (outcome.type !== 'transaction' || outcome.results.length < minResultsToFold) return outcome
+  const results: OperationResult[] = []
+  const repeatCounts: number[] = []
+  for (const result of outcome.results) {
+    const isRepeat = result === results.at(-1)
+    if (!isRepeat) results.push(result)
+    repeatCounts.push(isRepeat ? (repeatCounts.pop() ?? 0) + 1 : 1)
+  }
+  return { ...outcome, results, repeatCounts }
+}
+
+function unfoldResults(message: OutcomeMessage): Outcome {
+  if (message.type !== 'transaction' || message.repeatCounts === undefined) return message
+  const { repeatCounts, ...outcome } = message
+  const results: OperationResult[] = []
+  for (const [at, result] of outcome.results.entries())
+    for (let left = repeatCounts[at] ?? 0; left > 0; left--) results.push(result)
+  return { ...outcome, results }
 }
 
 type SharedResultFields = {
@@ -130,7 +160,7 @@ export function resultsMessageOf(results: readonly SettledResult<CommandResult>[
     const lastSharedFields = sharedResultFields.at(-1)
     if (lastSharedFields?.timing !== timing || lastSharedFields.revision !== revision)
       sharedResultFields.push({ firstOutcomeIndex, revision, timing })
-    return outcome
+    return foldResults(outcome)
   })
   return { outcomes, sharedResultFields }
 }
@@ -142,7 +172,13 @@ export function resultsOf({ outcomes, sharedResultFields }: ResultsMessage): Set
     if (sharedResultFields[usedSharedFieldsCount]?.firstOutcomeIndex === at) usedSharedFieldsCount += 1
     const sharedFields = sharedResultFields[usedSharedFieldsCount - 1]
     assert(sharedFields !== undefined, 'every outcome belongs to a run')
-    return { value: { outcome, revision: sharedFields.revision, timing: sharedFields.timing } }
+    return {
+      value: {
+        outcome: unfoldResults(outcome),
+        revision: sharedFields.revision,
+        timing: sharedFields.timing,
+      },
+    }
   })
 }
 

@@ -115,12 +115,26 @@ function cachedBytesOf(results: readonly OperationResult[]): Buffer | undefined 
 }
 
 function resultsSize(results: readonly OperationResult[]): number {
-  return results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
+  let size = 2
+  let lastSize = 0
+  results.forEach((result, n) => {
+    if (n === 0 || result !== results[n - 1]) lastSize = 2 + bodySize(withoutItem(result))
+    size += lastSize
+  })
+  return size
 }
 
+/** Equal results are usually one object, whose bytes are then repeated instead of encoded again. */
 function writeResults(row: Buffer, results: readonly OperationResult[], start: number): number {
   let at = row.writeUInt16BE(results.length, start)
-  for (const result of results.map(withoutItem)) at = writeBody(row, result, writeHeader(row, result, at))
+  let lastSize = 0
+  results.forEach((result, n) => {
+    if (n === 0 || result !== results[n - 1]) {
+      const kept = withoutItem(result)
+      lastSize = writeBody(row, kept, writeHeader(row, kept, at)) - at
+    } else for (let byte = at; byte < at + lastSize; byte++) row[byte] = row[byte - lastSize] ?? 0
+    at += lastSize
+  })
   return at
 }
 

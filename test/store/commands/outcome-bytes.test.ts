@@ -17,3 +17,14 @@ it.each([31, 32, 1000])(
     }
   },
 )
+
+it.each([2, 40])('a result that is one object %i times in a row reads back', (count) => {
+  const results = [
+    ...new Array(count).fill({ type: 'set', revision: 7, created: true, changed: true }),
+    ...new Array(count).fill({ type: 'rangeDeleted', deleted: 300 }),
+  ]
+  const outcome: Outcome = { type: 'transaction', revision: 7, succeeded: true, results }
+  const row = Buffer.alloc(outcomeSize(outcome))
+  expect(outcomeLayout.write(row, 0, outcome)).toBe(row.length)
+  expect(outcomeLayout.read(readerOf(row, 0))).toEqual(outcome)
+})
