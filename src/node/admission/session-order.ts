@@ -9,7 +9,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { countWhile } from '../../runtime/binary-search.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import { decodeCommand } from '../../store/commands/commands.ts'
+import { decodeCommand, requestIdOf, tokenHashOf } from '../../store/commands/commands.ts'
 import type { Command, Operation } from '../../store/model/commands.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { keysNamedBy } from '../../store/model/overlap.ts'
@@ -109,10 +109,9 @@ export class SessionOrder {
 
 function sessionOf(commands: EncodedCommands): string | undefined {
   const firstEncoded = commands.find((bytes) => bytes instanceof Uint8Array)
-  const command = firstEncoded && decodeCommand(firstEncoded)
-  if (command === undefined || !('requestId' in command) || command.requestId?.type !== 'session')
-    return undefined
-  return `${command.token} ${command.requestId.session}`
+  if (firstEncoded === undefined) return undefined
+  const requestId = requestIdOf(firstEncoded)
+  return requestId?.type === 'session' ? `${tokenHashOf(firstEncoded)} ${requestId.session}` : undefined
 }
 
 function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'leftQueue'> {

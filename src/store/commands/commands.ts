@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { Command, Operation } from '../model/commands.ts'
+import type { Command, Operation, RequestId } from '../model/commands.ts'
 import { commandVersion } from '../model/features.ts'
 import { operations } from '../model/operations.ts'
 import { FieldCursor, readFields } from './command-fields.ts'
+import { requestId } from './command-shapes.ts'
 import { commandDefinitionOf, commandTypeOfCode, existsIn } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
-import { fieldsOf } from './shape.ts'
+import { fieldsOf, optional } from './shape.ts'
 import { readWriteSetFields } from './write-set-reader.ts'
 
 /**
@@ -132,6 +133,19 @@ export function hasOperation(
 export function tokenHashOf(bytes: Uint8Array): string {
   // The token follows the array header, the version and the type.
   return new FieldCursor(asBuffer(bytes), 3, bytes.length, false).readText()
+}
+
+/** Returns the request id of an encoded command. It avoids decoding the operations of a transaction. */
+export function requestIdOf(bytes: Uint8Array): RequestId | undefined {
+  if (commandTypeOf(bytes) === 'transaction') {
+    // The request id is the last field.
+    const cursor = new FieldCursor(asBuffer(bytes), 0, bytes.length, true)
+    cursor.skipFields(cursor.readArrayLength() - 1)
+    const lastField = cursor.isValid ? readFields(asBuffer(bytes), cursor.offset, bytes.length, 1) : undefined
+    if (lastField !== undefined) return optional(requestId).unpack(lastField[0], commandVersion)
+  }
+  const command = decodeCommand(bytes)
+  return 'requestId' in command ? command.requestId : undefined
 }
 
 /** Whether an encoded command is a transaction or a range delete. */

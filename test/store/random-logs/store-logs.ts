@@ -4,8 +4,8 @@
 import * as fc from 'fast-check'
 import type { Command } from '../../../src/store/model/commands.ts'
 import type { Principal } from '../../../src/store/model/tokens.ts'
-import { set, tokens } from '../../support/state-fixtures.ts'
-import { type Written, write } from './logs.ts'
+import { bytes, set, tokens } from '../../support/state-fixtures.ts'
+import { transaction, type Written, write } from './logs.ts'
 
 const token = tokens.admin.hash
 const hashOf = (name: string) => name.padEnd(43, '_')
@@ -51,6 +51,12 @@ const ofVersion11 = fc.oneof(
 const ofVersion12 = fc.oneof(
   { weight: 10, arbitrary: ofVersion11 },
   fc.constant(sweep),
+  // Version 12 packs these writes.
+  fc.tuple(fc.constantFrom('default', 'sessions', 'shop'), size).map(([store, length]): Command => {
+    const write = { type: 'set', store, key: bytes('key'), value: bytes('v'), contentType: 'a/b' } as const
+    const large = { ...write, key: bytes('large'), value: Buffer.alloc(length) }
+    return { ...transaction([], [{ type: 'delete', store, key: write.key }, write, large]), token }
+  }),
   fc.tuple(store, size).map(
     ([name, maxValueBytes]): Command => ({
       type: 'createStore',

@@ -234,6 +234,20 @@ export const commands: readonly Mutant[] = [
     withFaults(['clean restart'], { leases: true, clients: 1 }),
   ),
   mutantOf(
+    'drops the lease of packed writes',
+    'store/model/write-runs.ts',
+    'else if (ttl === undefined) add(',
+    "else if (ttl === undefined || typeof ttl === 'object') add(",
+    withFaults(['transfer'], { leases: true, clients: 1 }),
+  ),
+  mutantOf(
+    'skips a packed delete',
+    'store/model/write-runs.ts',
+    "if (value === undefined) add({ type: 'delete', store, key })",
+    'if (value === undefined) {}',
+    withFaults(['transfer'], { batches: true, clients: 1 }),
+  ),
+  mutantOf(
     'judges a quota before the write instead of after it',
     'store/apply/handlers/quotas.ts',
     'store.bytes + addedBytes > maxBytes',

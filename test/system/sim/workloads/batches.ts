@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { CommandResults } from '../../../../src/node/writes/calls.ts'
 import { TrivetError } from '../../../../src/protocol/errors.ts'
 import { type DataCommand, withRequestId } from '../../../../src/service/idempotency.ts'
-import type { Command } from '../../../../src/store/model/commands.ts'
+import type { Command, Operation } from '../../../../src/store/model/commands.ts'
 import type { Outcome } from '../../../../src/store/model/outcomes.ts'
 import type { Random } from '../../../../src/testing/simulator/random.ts'
 import { type Cluster, token } from '../cluster.ts'
@@ -64,13 +64,17 @@ export class BatchClients {
     } as const
     const increment = { type: 'increment', store, key, delta: number } as const
     const clear = { type: 'deletePrefix', store, prefix: key } as const
-    const transaction = (...then: (typeof increment | typeof clear)[]) =>
+    const remove = { type: 'delete', store, key } as const
+    const transaction = (...then: Operation[]) =>
       ({ type: 'transaction', token, if: [], then, else: [] }) as const
     return this.#random.pick<Write>([
       { command: { ...set, token, conditions: [] }, counter: number },
-      { command: { type: 'delete', token, store, key, conditions: [] }, counter: 0n },
+      { command: { ...remove, token, conditions: [] }, counter: 0n },
       { command: { ...clear, type: 'deleteRange', token }, counter: 0n },
       { command: transaction(clear, increment), counter: number },
+      // The log packs the sets and deletes of these two.
+      { command: transaction(set, remove, increment), counter: number },
+      { command: transaction(remove, set, increment), counter: 2n * number },
       { command: transaction(increment), counter: counter + number },
       { command: { ...increment, token, conditions: [] }, counter: counter + number },
       { command: { ...increment, token, conditions: [], delta: 1n }, counter: counter + 1n },
