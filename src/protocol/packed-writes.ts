@@ -53,3 +53,22 @@ export function readPackedWrites(
   }
   return true
 }
+
+/** Counts the writes, but stops at `max`. A write that is cut off may count too. */
+export function countPackedWrites(writes: Uint8Array, max: number): number {
+  const lengths = new DataView(writes.buffer, writes.byteOffset, writes.length)
+  let count = 0
+  for (let at = 0; at + packedHeaderBytes <= writes.length && count < max; count++) {
+    const valueBytes = lengths.getUint32(at + 2)
+    at += packedHeaderBytes + lengths.getUint16(at) + (valueBytes === deleteMark ? 0 : valueBytes)
+  }
+  return count
+}
+
+/**
+ * The results of consecutive sets and deletes in a transaction's response. `packed` has one decimal digit for
+ * each write, which is the sum of its `packedResultFlags`.
+ */
+export type PackedResults = { readonly packed: string }
+
+export const packedResultFlags = { created: 1, changed: 2, deleted: 4 } as const

@@ -1,14 +1,17 @@
 // Parses operations and conditions in the shape that REST and the SDK share. The functions throw
 // `invalid-request` or `invalid-key`, and name the field.
 
+import { countPackedWrites, readPackedWrites } from '../protocol/packed-writes.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Condition, Operation, TransactionCondition } from '../store/model/commands.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
+import { unpackRun } from '../store/model/write-runs.ts'
 import { idempotencyKeyInBatch, isIdempotencyKey } from './idempotency.ts'
+import { parseExpiryOrKeep } from './input/expiry.ts'
 import { type InputDialect, InputReader, isObject } from './input/input.ts'
 import { definitionOf, type KeyOperation, type KeyWrite, operations } from './operations.ts'
-import { invalid } from './refusals.ts'
+import { invalid, requireTrivetError, withOperationPosition } from './refusals.ts'
 
 /** Identifies a write of a batch: its sequence number in the batch's session, or its idempotency key. */
 export type WriteId = number | string | undefined
@@ -22,6 +25,7 @@ export type StandaloneOperation = {
 
 export const writeIdFields = ['seq', 'idempotencyKey', 'batchIdempotencyKey']
 const nonTransactionWriteFields = ['ifRevision', 'ifAbsent', ...writeIdFields]
+const runFields = new Set(['op', 'store', 'writes', 'contentType', 'ttl', 'expires', 'lease'])
 const conditionFields = new Set(['store', 'key', 'revision', 'exists', 'value'])
 
 type AllowedFields = { readonly inTransaction: ReadonlySet<string>; readonly alone: ReadonlySet<string> }
@@ -59,10 +63,76 @@ export function parseList(list: unknown, field: string): readonly unknown[] {
   throw invalid(field, `${field} must have at most ${limit} items`, { limit, actual: list.length })
 }
 
-/** Parses one operation of a transaction. */
-export function parseOperation(rawOperation: unknown, dialect: InputDialect): Operation {
-  const input = inputOf(rawOperation, dialect)
-  return operationOf(input, operationTypeOf(input), 'inTransaction')
+/**
+ * Like `parseList`, for the operations of a transaction's branch. Each packed write counts as an operation.
+ */
+export function parseBranchList(list: unknown, field: string, dialect: InputDialect): readonly unknown[] {
+  const elements = parseList(list, field)
+  const limit = operationLimits.operations
+  if (countOperations(elements, dialect) <= limit) return elements
+  throw invalid(field, `${field} must have at most ${limit} items`, { limit })
+}
+
+/** Counts the operations of an unparsed branch. Above the limit of a branch, the result may be too low. */
+export function countOperations(elements: readonly unknown[], dialect: InputDialect): number {
+  if (!dialect.isPacked) return elements.length
+  const max = operationLimits.operations + 1
+  let count = 0
+  for (const raw of elements) {
+    const writes = packedWritesOf(raw, dialect)
+    // A run without writes is refused, but counts, so that the count also bounds the work for a malformed branch.
+    count += writes === undefined ? 1 : Math.max(1, countPackedWrites(writes, max - count))
+  }
+  return count
+}
+
+/**
+ * Parses the result of `parseBranchList`. An error has the position that its operation would have if no write
+ * were packed. An error in the shared fields of packed writes has the position of the first of them.
+ */
+export function parseBranch(elements: readonly unknown[], field: string, dialect: InputDialect): Operation[] {
+  const branch: Operation[] = []
+  try {
+    for (const raw of elements) {
+      const input = inputOf(raw, dialect)
+      if (input.op === 'packed' && dialect.isPacked) addRun(branch, input)
+      else branch.push(operationOf(input, operationTypeOf(input), 'inTransaction'))
+    }
+  } catch (error) {
+    throw withOperationPosition(requireTrivetError(error), branch.length, field)
+  }
+  return branch
+}
+
+function addRun(branch: Operation[], input: InputReader): void {
+  input.allowOnly(runFields)
+  const store = input.string('store')
+  const value = input.bytes('writes')
+  const run = { store, value, contentType: input.contentType(), ...parseExpiryOrKeep(input.expiry()) }
+  if (value.length === 0) throw invalid('writes', 'writes must not be empty')
+  if (!unpackRun(run, (write) => branch.push(write)))
+    throw invalid('writes', 'The last of the writes is cut off')
+}
+
+/** Like `rawTargetOf`, for each operation of an unparsed branch. */
+export function rawTargetsOf(
+  elements: readonly unknown[],
+  dialect: InputDialect,
+): readonly (AccessTarget | undefined)[] {
+  const targets: (AccessTarget | undefined)[] = []
+  for (const raw of elements) {
+    const target = rawTargetOf(raw)
+    const writes = packedWritesOf(raw, dialect) ?? noKey
+    const countBefore = targets.length
+    readPackedWrites(writes, (within) => targets.push(target && { ...target, within }))
+    if (targets.length === countBefore) targets.push(target)
+  }
+  return targets
+}
+
+function packedWritesOf(raw: unknown, { isPacked }: InputDialect): Uint8Array | undefined {
+  const writes = isPacked && isObject(raw) && raw['op'] === 'packed' && raw['writes']
+  return writes instanceof Uint8Array ? writes : undefined
 }
 
 export function parseStandaloneOperation(rawOperation: unknown, dialect: InputDialect): StandaloneOperation {

@@ -6,9 +6,9 @@ import { RequestTally } from '../protocol/request-counts.ts'
 import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
 import type { Command } from '../store/model/commands.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
+import { accessOf } from '../store/model/operations.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
 import { checkLimit } from './limits.ts'
-import { targetOf } from './parse.ts'
 import { type Permit, requireRole } from './permit.ts'
 
 /**
@@ -79,8 +79,8 @@ export class TokenLoad {
       return
     }
     for (const operation of outcome.succeeded ? command.then : command.else) {
-      counts[targetOf(operation).access === 'read' ? 'reads' : 'writes'] += 1
-      if ('value' in operation) counts.writtenBytes += operation.value.length
+      counts[accessOf(operation.type) === 'read' ? 'reads' : 'writes'] += 1
+      if (operation.type === 'set') counts.writtenBytes += operation.value.length
     }
     for (const result of outcome.results)
       if (result.type === 'get') counts.readBytes += result.item?.value.length ?? 0

@@ -47,6 +47,7 @@ it('the SDK imports only its own files, the protocol, the tracing helper and the
     'src/protocol/leases.ts',
     'src/protocol/levels.ts',
     'src/protocol/login.ts',
+    'src/protocol/packed-writes.ts',
     'src/protocol/problem.ts',
     'src/protocol/request-counts.ts',
     'src/protocol/rest.ts',

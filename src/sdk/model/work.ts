@@ -39,13 +39,17 @@ export function workOfRangeDelete({ prefix, start, end }: KeyBounds): Work {
 }
 
 export function workOfTransaction({ conditions, onSuccess, onFailure }: TransactionRequest): Work {
-  const operations = [...onSuccess, ...onFailure]
-  const readsValues =
-    operations.some(({ op }) => op === 'get') || conditions.some((condition) => 'value' in condition)
-  const deletesRange = operations.some(({ op }) => op === 'deletePrefix')
-  const parts = [...conditions, ...operations]
-  const bytes = parts.reduce((sum, part) => sum + bytesOf(part), 0)
-  return workOf(deletesRange ? 'range' : readsValues ? 'values' : 'small', parts.length, bytes)
+  let readsValues = conditions.some((condition) => 'value' in condition)
+  let deletesRange = false
+  let bytes = conditions.reduce((sum, condition) => sum + bytesOf(condition), 0)
+  for (const branch of [onSuccess, onFailure])
+    for (const operation of branch) {
+      readsValues ||= operation.op === 'get'
+      deletesRange ||= operation.op === 'deletePrefix'
+      bytes += bytesOf(operation)
+    }
+  const partCount = conditions.length + onSuccess.length + onFailure.length
+  return workOf(deletesRange ? 'range' : readsValues ? 'values' : 'small', partCount, bytes)
 }
 
 function workOf(type: Work['type'], operations: number, bytes: number): Work {

@@ -5,6 +5,8 @@
 // bundle.
 
 import { Unpackr } from 'msgpackr/unpack'
+import { packedHeaderBytes, putPackedHeader } from '../../protocol/packed-writes.ts'
+import type { DeleteOperation, SetOperation } from '../model/operations.ts'
 import type { Bytes } from '../model/types.ts'
 import { isInstance } from '../support/runtime.ts'
 
@@ -23,13 +25,41 @@ export function pack(data: unknown): Bytes {
   return writer.writtenBytes
 }
 
+/** The conditions and branches of a transaction, as they are sent. */
+type TransactionLists = Readonly<Record<'conditions' | 'onSuccess' | 'onFailure', readonly object[]>>
+
 /**
- * An item of a batch. With `packedFields`, which is a map of at most 13 fields from `pack`, it has those fields and `op`.
- * Otherwise it has its own fields.
+ * Encodes the body of a transaction. `encodedLists` is a view of its fields `if`, `then` and `else`, so that a
+ * batch need not encode them again.
  */
+export function packTransactionBody(
+  { conditions, onSuccess, onFailure }: TransactionLists,
+  { isPacked, estimatedBytes }: { readonly isPacked: boolean; readonly estimatedBytes: number },
+): { readonly body: Bytes; readonly encodedLists: Bytes } {
+  const writer = new MessagePackWriter(estimatedBytes)
+  writer.writeHeader(typeBytes.map, isPacked ? 4 : 3)
+  writer.writeField('if', conditions)
+  writer.writeField('then', onSuccess)
+  writer.writeField('else', onFailure)
+  const listsEnd = writer.writtenBytes.length
+  if (isPacked) writer.writeField('packed', true)
+  const body = writer.writtenBytes
+  return { body, encodedLists: body.subarray(1, listsEnd) }
+}
+
+/** Writes that the encoder turns into one byte string (`protocol/packed-writes.ts`). */
+export class PackedWrites {
+  readonly writes: readonly (SetOperation | DeleteOperation)[]
+
+  constructor(writes: PackedWrites['writes']) {
+    this.writes = writes
+  }
+}
+
+/** An item of a batch. A transaction has `encodedLists`, and any other item has its own fields. */
 export type BatchItem = {
   readonly op: string
-  readonly packedFields?: Bytes
+  readonly encodedLists?: Bytes
   readonly [field: string]: unknown
 }
 
@@ -43,10 +73,15 @@ type ItemWithId = {
 /** Encodes the body of a batch request. `estimatedBytes` is the initial size of the buffer. */
 export function packBatch(
   items: readonly ItemWithId[],
-  { isOrdered, estimatedBytes }: { readonly isOrdered: boolean; readonly estimatedBytes: number },
+  {
+    isOrdered,
+    isPacked,
+    estimatedBytes,
+  }: { readonly isOrdered: boolean; readonly isPacked: boolean; readonly estimatedBytes: number },
 ): Bytes {
   const writer = new MessagePackWriter(estimatedBytes)
-  writer.writeHeader(typeBytes.map, isOrdered ? 2 : 1)
+  writer.writeHeader(typeBytes.map, 1 + Number(isOrdered) + Number(isPacked))
+  if (isPacked) writer.writeField('packed', true)
   if (isOrdered) writer.writeField('ordered', true)
   writer.writeValue('operations')
   writer.writeHeader(typeBytes.list, items.length)
@@ -99,22 +134,44 @@ class MessagePackWriter {
     else if (data === null || data === undefined) this.#writeTypeByte(0xc0, 0, 0)
     else if (typeof data !== 'object') throw new TypeError(`A request cannot contain this ${typeof data}`)
     else if (Array.isArray(data)) this.#writeList(data)
+    else if (data instanceof PackedWrites) this.#writePacked(data)
     else if (isInstance(data, 'Uint8Array')) this.#writeWithSize(typeBytes.bytes, data)
     else if (isInstance(data, 'ArrayBuffer')) this.#writeWithSize(typeBytes.bytes, new Uint8Array(data))
     else this.#writeMap(data)
   }
 
   writeItem({ item, idField, id }: ItemWithId): void {
-    const { op, packedFields } = item
-    if (packedFields === undefined) {
+    const { op, encodedLists } = item
+    if (encodedLists === undefined) {
       this.#writeMap(item, idField, id)
       return
     }
+    this.writeHeader(typeBytes.map, id === undefined ? 4 : 5)
+    this.#writeBytes(encodedLists)
+    this.writeField('op', op)
+    this.writeField(idField, id)
+  }
+
+  #writePacked({ writes }: PackedWrites): void {
+    // The sizes are filled in afterwards, because the size of a key is known only when it is encoded.
     const startOffset = this.#offset
-    this.#writeBytes(packedFields)
-    const addedFieldCount = this.writeField('op', op) + this.writeField(idField, id)
-    // The type byte of a short map includes the number of its fields.
-    this.#buffer[startOffset] = (packedFields[0] ?? 0) + addedFieldCount
+    this.#writeTypeByte(0xc6, 0, 4)
+    const contentOffset = this.#offset
+    for (const write of writes) {
+      const value = write.op === 'set' ? write.value : undefined
+      const headerOffset = this.#offset
+      this.#reserveBytes(packedHeaderBytes)
+      this.#offset += packedHeaderBytes
+      if (!this.#tryWriteAscii(write.key)) this.#writeBytes(utf8Encoder.encode(write.key))
+      putPackedHeader(
+        this.#buffer,
+        headerOffset,
+        this.#offset - headerOffset - packedHeaderBytes,
+        value?.length,
+      )
+      if (value !== undefined) this.#writeBytes(value)
+    }
+    new DataView(this.#buffer.buffer).setUint32(startOffset + 1, this.#offset - contentOffset)
   }
 
   /** Writes an object as a map. If `id` is defined, it becomes the first field. */
@@ -159,18 +216,24 @@ class MessagePackWriter {
   #writeText(text: string): void {
     const startOffset = this.#offset
     this.writeHeader(typeBytes.text, text.length)
+    if (this.#tryWriteAscii(text)) return
+    this.#offset = startOffset
+    this.#writeWithSize(typeBytes.text, utf8Encoder.encode(text))
+  }
+
+  /** Copies a text in a loop, which is faster than `TextEncoder` for short texts. Returns false unless it is ASCII. */
+  #tryWriteAscii(text: string): boolean {
     const bytes = this.#reserveBytes(text.length)
     let writeOffset = this.#offset
     let combinedCharCodeBits = 0
-    // Assumes that the text is ASCII, and copies it in a loop, which is faster than `TextEncoder` for short
-    // texts. If a character turns out not to be ASCII, the text is written again as UTF-8 below.
     for (let index = 0; index < text.length; index++) {
       const charCode = text.charCodeAt(index)
       combinedCharCodeBits |= charCode
       bytes[writeOffset++] = charCode
     }
-    this.#offset = combinedCharCodeBits < 0x80 ? writeOffset : startOffset
-    if (combinedCharCodeBits >= 0x80) this.#writeWithSize(typeBytes.text, utf8Encoder.encode(text))
+    if (combinedCharCodeBits >= 0x80) return false
+    this.#offset = writeOffset
+    return true
   }
 
   #writeWithSize(type: TypeBytes, content: Uint8Array, size = content.length): void {

@@ -11,6 +11,8 @@ export type HttpRequest = {
   readonly path: string
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: Uint8Array<ArrayBuffer> | string
+  /** True if the body has packed writes, which older nodes refuse (`packed-transactions.ts`). */
+  readonly isPacked?: boolean
   /**
    * If set, the body of a 2xx response is not buffered. The caller reads it from `stream`, even after the
    * call has ended.

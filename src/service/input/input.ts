@@ -15,6 +15,8 @@ export type InputDialect = {
    * allowed that, and applications may rely on it.
    */
   readonly allowsAnyContentType?: true
+  /** If true, a transaction may have packed writes, and gets packed results (`protocol/packed-writes.ts`). */
+  readonly isPacked?: boolean
 }
 
 type Fields = Readonly<Record<string, unknown>>
@@ -132,12 +134,16 @@ export class InputReader {
     const contentType = this.#optionalString('contentType') ?? defaultContentTypes[name]
     const value =
       name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#jsonTextBytes()
-    return {
-      value,
-      contentType: this.#dialect.allowsAnyContentType
-        ? contentType
-        : storedContentType(contentType, 'contentType'),
-    }
+    return { value, contentType: this.#checkedContentType(contentType) }
+  }
+
+  /** Reads the content type of values that arrive as bytes. */
+  contentType(): string {
+    return this.#checkedContentType(this.#optionalString('contentType') ?? defaultContentType)
+  }
+
+  #checkedContentType(contentType: string): string {
+    return this.#dialect.allowsAnyContentType ? contentType : storedContentType(contentType, 'contentType')
   }
 
   /**

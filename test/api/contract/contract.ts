@@ -13,6 +13,7 @@ import { describeKeys } from './keys.ts'
 import { describeLeases } from './leases.ts'
 import { describeListing } from './listing.ts'
 import { describeOperations } from './operations.ts'
+import { describePackedWrites } from './packed-writes.ts'
 import { describeRetries } from './retries.ts'
 import { describeSelf } from './self-store.ts'
 import { describeTransactions } from './transactions.ts'
@@ -78,6 +79,7 @@ export function describeRest(
     describeBatch(fixture)
     describeBatchItems(fixture)
     describeTransactions(fixture)
+    describePackedWrites(fixture)
     describeLeases(fixture)
     describeRetries(fixture)
     describeAccess(fixture)

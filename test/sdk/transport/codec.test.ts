@@ -15,7 +15,9 @@ function expectRoundTrip(operations: Operations, seqs: readonly (number | undefi
       field instanceof Uint8Array ? [field.join()] : field,
     ])
   const items = operations.map((item, at) => ({ item, idField: 'seq', id: seqs[at] }))
-  const { operations: read, ...rest } = unpack(packBatch(items, { isOrdered: false, estimatedBytes: 0 })) as {
+  const { operations: read, ...rest } = unpack(
+    packBatch(items, { isOrdered: false, isPacked: false, estimatedBytes: 0 }),
+  ) as {
     operations: object[]
   }
   const numbered = operations.map((one, at) => (seqs[at] === undefined ? one : { seq: seqs[at], ...one }))

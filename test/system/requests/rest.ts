@@ -2,6 +2,7 @@
 // apps.
 
 import { Packr } from 'msgpackr'
+import { packWrites } from '../../support/packed-writes.ts'
 import { type Draw, limits } from './draw.ts'
 import { type HttpInput, httpRequest } from './http.ts'
 import type { Context, Protocol, Request } from './request.ts'
@@ -452,15 +453,16 @@ function nested(draw: Draw, maxDepth: number): string {
 /** Generates the operations of a batch or transaction, in JSON or MessagePack. */
 class Operations {
   readonly #draw: Draw
-  readonly #isPacked: boolean
+  readonly #isMsgpack: boolean
+  #hasPackedWrites = false
 
   constructor(draw: Draw) {
     this.#draw = draw
-    this.#isPacked = draw.happens(0.4)
+    this.#isMsgpack = draw.happens(0.4)
   }
 
   bytes(value: Buffer): Buffer | string {
-    return this.#isPacked ? value : value.toString('base64')
+    return this.#isMsgpack ? value : value.toString('base64')
   }
 
   list(forWrites: (at: number) => object = () => ({})): object[] {
@@ -475,6 +477,28 @@ class Operations {
         return draw.fields({ op: draw.pick(['get', 'head', 'exists']), ...keyParams(draw) })
       return draw.fields({ ...keyParams(draw), ...this.#write(), ...forWrites(at) })
     })
+  }
+
+  /** Generates a branch of a transaction. In MessagePack, it often has packed writes. */
+  branch(): object[] {
+    const draw = this.#draw
+    if (!this.#isMsgpack || draw.happens(0.4)) return this.list()
+    this.#hasPackedWrites = true
+    const run = () => {
+      const write = () => [draw.key(), ...(draw.happens(0.3) ? [] : [draw.value()])] as [string, Buffer?]
+      // The format cannot express a longer key.
+      const writes = packWrites(
+        draw.list(limits.operations, write).filter(([key]) => Buffer.byteLength(key) <= 0xffff),
+      )
+      return draw.fields({
+        op: 'packed',
+        store: draw.store(),
+        writes: draw.happens(0.1) ? draw.mutated(writes) : writes,
+        contentType: draw.maybe(() => draw.contentType()),
+        ...expiry(draw),
+      })
+    }
+    return [run(), ...(draw.maybe(() => this.list()) ?? []), ...(draw.maybe(() => [run()]) ?? [])]
   }
 
   /**
@@ -514,7 +538,7 @@ class Operations {
       () => ({ op: 'delete' }),
       () => ({
         op: 'increment',
-        delta: this.#isPacked ? BigInt.asIntN(64, draw.integer(1)) : delta(draw),
+        delta: this.#isMsgpack ? BigInt.asIntN(64, draw.integer(1)) : delta(draw),
         ...draw.maybe(expiryFields),
       }),
       () => ({ op: 'touch', ...expiryFields() }),
@@ -523,9 +547,9 @@ class Operations {
   }
 
   post(route: string, fields: Record<string, unknown>, headers: HttpInput['headers']): HttpInput {
-    const all = this.#draw.fields(fields)
-    const body = this.#isPacked ? Buffer.from(packr.pack(all)) : Buffer.from(JSON.stringify(all))
-    const type = this.#isPacked ? 'application/msgpack' : 'application/json'
+    const all = this.#draw.fields({ ...fields, packed: this.#hasPackedWrites || undefined })
+    const body = this.#isMsgpack ? Buffer.from(packr.pack(all)) : Buffer.from(JSON.stringify(all))
+    const type = this.#isMsgpack ? 'application/msgpack' : 'application/json'
     return {
       method: 'POST',
       route,
@@ -571,8 +595,8 @@ function transactionFields(draw: Draw, form: Operations) {
   return draw.fields({
     if: draw.maybe(() => draw.list(limits.operations, condition)),
     // biome-ignore lint/suspicious/noThenProperty: the API's name for it.
-    then: form.list(),
-    else: draw.maybe(() => form.list()),
+    then: form.branch(),
+    else: draw.maybe(() => form.branch()),
   })
 }
 

@@ -1,0 +1,125 @@
+// Sends the consecutive sets and deletes of a transaction packed (`protocol/packed-writes.ts`), and falls back to
+// plain operations for older nodes.
+//
+// Such a node refuses the whole request because of its field `packed`, before anything takes effect. Packed and
+// plain writes are the same request to a node, so a retry may switch between them under one id.
+
+import { maxPackedKeyBytes, readPackedWrites } from '../../protocol/packed-writes.ts'
+import { operationLimits } from '../../protocol/rest.ts'
+import { type ResponseFields, readObjectList, requireFields } from '../model/fields.ts'
+import type { DeleteOperation, Operation, SetOperation } from '../model/operations.ts'
+import type { TransactionRequest } from '../model/results.ts'
+import type { Bytes } from '../model/types.ts'
+import type { SendRequest } from './batcher.ts'
+import { PackedWrites, pack, packTransactionBody, unpack } from './codec.ts'
+import { readNodeError } from './retry-rules.ts'
+
+type Write = SetOperation | DeleteOperation
+
+/** Fewer writes gain nothing by packing. */
+const minRunLength = 4
+
+/** After a node has refused packed writes, its endpoint gets plain ones for this long. It may be upgraded by then. */
+const plainPeriodMs = 60_000
+
+/** Encodes a transaction. `estimatedBytes` is the initial size of the buffer. */
+export function packTransaction(
+  { conditions, onSuccess, onFailure }: TransactionRequest,
+  estimatedBytes: number,
+): ReturnType<typeof packTransactionBody> & { readonly isPacked: boolean } {
+  const lists = { conditions, onSuccess: withRuns(onSuccess), onFailure: withRuns(onFailure) }
+  const isPacked = lists.onSuccess.length + lists.onFailure.length < onSuccess.length + onFailure.length
+  return { isPacked, ...packTransactionBody(lists, { isPacked, estimatedBytes }) }
+}
+
+function withRuns(branch: readonly Operation[]): readonly object[] {
+  // A branch that is too long stays plain, so that the node's error says how long it is.
+  if (branch.length < minRunLength || branch.length > operationLimits.operations) return branch
+  const elements: object[] = []
+  let run: Write[] = []
+  for (const operation of branch) {
+    const write = isPackable(operation) ? operation : undefined
+    if (run[0] !== undefined && (write === undefined || !continuesRun(run[0], write))) {
+      elements.push(...elementsOfRun(run))
+      run = []
+    }
+    if (write === undefined) elements.push(operation)
+    else run.push(write)
+  }
+  return elements.concat(elementsOfRun(run))
+}
+
+function elementsOfRun(run: readonly Write[]): readonly object[] {
+  if (run.length < minRunLength) return run
+  return [{ ...run[0], op: 'packed', key: undefined, value: undefined, writes: new PackedWrites(run) }]
+}
+
+/** A set never continues a run that begins with a delete, because a node names the first write in its error. */
+function continuesRun(first: Write, write: Write): boolean {
+  if (write.store !== first.store) return false
+  return (
+    write.op === 'delete' ||
+    (first.op === 'set' &&
+      write.contentType === first.contentType &&
+      write.ttl === first.ttl &&
+      write.expires === first.expires &&
+      write.lease === first.lease)
+  )
+}
+
+const packableFields = {
+  set: new Set(['op', 'store', 'key', 'value', 'contentType', 'ttl', 'expires', 'lease']),
+  delete: new Set(['op', 'store', 'key']),
+}
+
+/**
+ * An application may write an operation by hand. If packing would drop or change one of its fields, the operation
+ * stays plain, so that the node refuses it.
+ */
+function isPackable(operation: Operation): operation is Write {
+  if (operation.op === 'set' ? !(operation.value instanceof Uint8Array) : operation.op !== 'delete')
+    return false
+  const { op, key } = operation as Write
+  for (const name in operation) if (!packableFields[op].has(name)) return false
+  return typeof key === 'string' && 3 * key.length <= maxPackedKeyBytes
+}
+
+/** Wraps `send`, so that it repeats a request with plain operations if the node does not know packed writes. */
+export function withFallbackForOlderNodes(send: SendRequest): SendRequest {
+  const plainUntilByEndpoint = new Map<string, number>()
+  const sendPackedOrPlain: SendRequest = async (endpoint, request, options) => {
+    if (performance.now() >= (plainUntilByEndpoint.get(endpoint) ?? 0)) {
+      const response = await send(endpoint, request, options)
+      if (response.status !== 400 || readNodeError(response)?.field !== 'packed') return response
+      plainUntilByEndpoint.set(endpoint, performance.now() + plainPeriodMs)
+    }
+    // The plain body is made from the packed one, because the application may have changed its buffers by now.
+    const body = pack(withoutRuns(requireFields(unpack(request.body as Bytes))))
+    return send(endpoint, { ...request, body }, options)
+  }
+  return (endpoint, request, options) =>
+    (request.isPacked ? sendPackedOrPlain : send)(endpoint, request, options)
+}
+
+/** Returns a batch or a transaction with plain operations. */
+function withoutRuns(packedFields: ResponseFields): ResponseFields {
+  const fields: Record<string, unknown> = { ...packedFields, packed: undefined }
+  for (const name of ['operations', 'then', 'else'])
+    if (name in fields) fields[name] = readObjectList(fields, name).flatMap(plainOperationsOf)
+  return fields
+}
+
+const keyDecoder = new TextDecoder('utf-8', { ignoreBOM: true })
+
+function plainOperationsOf(element: ResponseFields): readonly ResponseFields[] {
+  if (element['op'] !== 'packed') return [element['op'] === 'transaction' ? withoutRuns(element) : element]
+  const { writes, ...shared } = element
+  const operations: ResponseFields[] = []
+  readPackedWrites(writes as Bytes, (keyBytes, value) => {
+    const key = keyDecoder.decode(keyBytes)
+    operations.push(
+      value ? { ...shared, op: 'set', key, value } : { op: 'delete', store: shared['store'], key },
+    )
+  })
+  return operations
+}
