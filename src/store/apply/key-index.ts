@@ -178,8 +178,9 @@ export class KeyIndex {
     const { database, overlay, readContext, clock } = this.#options
     const { keyIndexLeafKeys, keyIndexUnflushedRows } = readContext.thresholds
     const storeEnd = endOfStore(from)
-    const limit = this.#leaves.endOfGap(from, pageType !== 'further' || storeEnd < to ? storeEnd : to)
-    if (limit <= from) return
+    // The page does not stop at the next leaf, because a range with many small gaps would need a load for each.
+    const limit = pageType === 'further' && to < storeEnd ? to : storeEnd
+    if (limit <= from || this.#leaves.covers(from)) return
     const { page, isLast } = await readPage(database.stored ?? database, {
       ...keyRangeOf({ from, to: limit }),
       limit: Math.ceil(leavesPerPage[pageType] * keyIndexLeafKeys),

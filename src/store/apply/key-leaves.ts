@@ -85,12 +85,6 @@ export class KeyLeaves {
     return records !== undefined && records[countBefore(records, name)]?.name !== name
   }
 
-  /** Returns where the gap with this name ends, but at most `limit`. */
-  endOfGap(name: string, limit: string): string {
-    const nextStart = this.#leaves[this.#positionOf(name)]?.from ?? limit
-    return nextStart < limit ? nextStart : limit
-  }
-
   /**
    * Returns the records at the start of a range, as far as one leaf goes, and the name at which that leaf
    * ends. Returns undefined if the range starts in a gap.
@@ -104,12 +98,12 @@ export class KeyLeaves {
   }
 
   /**
-   * Adds leaves for a range, whose current records are `allRecords`, in order. It stops where a leaf exists
-   * already.
+   * Adds leaves for a range that starts in a gap, and whose current records are `allRecords`, in order. They
+   * replace the leaves within the range, and end before a leaf that goes beyond it.
    */
   fill({ from, to: rangeEnd }: RowNameRange, allRecords: readonly IndexedRecord[], now: number): void {
-    const to = this.endOfGap(from, rangeEnd)
-    if (to <= from) return
+    if (rangeEnd <= from || this.covers(from)) return
+    const to = this.#leafOf(rangeEnd)?.from ?? rangeEnd
     const records = allRecords.slice(0, countBefore(allRecords, to))
     const keysPerLeaf = Math.ceil(this.#maxLeafKeys / 2)
     const newLeaves: Leaf[] = []
@@ -118,7 +112,9 @@ export class KeyLeaves {
       newLeaves.push({ from: start, to: end, records: records.slice(at, at + keysPerLeaf), usedAt: now })
       start = end
     }
-    this.#leaves.splice(this.#positionOf(from), 0, ...newLeaves)
+    const position = this.#positionOf(from)
+    const replacedLeaves = this.#leaves.splice(position, this.#positionOf(to) - position, ...newLeaves)
+    for (const leaf of replacedLeaves) this.#bytes -= bytesOfLeaf(leaf)
     for (const leaf of newLeaves) this.#bytes += bytesOfLeaf(leaf)
     if (this.#bytes > this.#maxBytes) this.#evictLeastRecentlyUsed()
   }

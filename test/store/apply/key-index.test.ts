@@ -1,18 +1,30 @@
 // Tests which rows the key index saves a range delete from reading, and the bounds of its memory (rules 22
 // and 25). `key-index.cpu.test.ts` tests that it changes no result.
 
+import assert from 'node:assert/strict'
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits, type Thresholds } from '../../../src/store/model/limits.ts'
+import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
 import {
+  decodePointer,
+  encodePointer,
+  isPointer,
+  metadataInPointer,
+  rowPrefixOf,
+} from '../../../src/store/values/value-pointer.ts'
+import {
+  backends,
   bootstrapRecord,
   bytes,
   countRows,
   del,
+  iterators,
   memory,
   pausingClock,
   set,
@@ -63,7 +75,7 @@ async function setUp(testStates: TestStates, writes = fill(50), options: Options
     await state.costs.readAhead(state.costs.rangesOf(command))
     return rowsRead()
   }
-  return { machine, state, prefetch, rowsRead }
+  return { level, machine, state, prefetch, rowsRead }
 }
 
 describe('the rows that a range delete reads', () => {
@@ -170,14 +182,42 @@ describe('loading a range', () => {
     expect(await machine.runAt(state.time + 1000, range())).toMatchObject([{ deleted: 3 }])
   })
 
+  it('stops at a pointer of an older version, from where the delete reads the rows', async () => {
+    await using testStates = new TestStates()
+    const level = await (await backends[0].make(testStates)).open()
+    const machine = await testStates.open(level, {
+      bootstrapRecord: { ...bootstrapRecord, commandVersion, valueBytes: 20_000 },
+    })
+    await machine.run(...fill(5), set('r/0002', 'v'.repeat(20_000)))
+    await machine.state.flush()
+    // This is the LevelDB below the value files.
+    const storedRows = level.stored as StateLevel
+    const [key, pointer] =
+      (await storedRows.iterator(tableRange('records')).all()).find(([, row]) => isPointer(row)) ??
+      assert.fail()
+    const oldPointer = encodePointer(key, decodePointer(key, pointer), rowPrefixOf(pointer))
+    await storedRows.write([{ key, value: oldPointer }], realClock)
+    expect(metadataInPointer(key, storedRows.getSync(key) ?? pointer)).toBeUndefined()
+    expect(await machine.run(range())).toMatchObject([{ deleted: 5 }])
+    expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
+  })
+
+  it('needs no iterator for each gap between the leaves of earlier small deletes', async () => {
+    await using testStates = new TestStates()
+    const { level, machine } = await setUp(testStates, fill(500))
+    for (let n = 1; n < 500; n += 10) await machine.run(range(`r/${String(n).padStart(4, '0')}`))
+    const iteratorCount = iterators(level)
+    expect([await machine.run(range()), iteratorCount()]).toMatchObject([[{ deleted: 450 }], 2])
+  })
+
   it('adds no leaf where a concurrent load has added one', async () => {
     await using testStates = new TestStates()
     const sizes: number[] = []
     for (const isConcurrent of [false, true]) {
       const { state, prefetch } = await setUp(testStates, fill(6))
-      const inner = prefetch(range('r/0003'))
-      if (!isConcurrent) await inner
-      await Promise.all([inner, prefetch()])
+      const outer = prefetch()
+      if (!isConcurrent) await outer
+      await Promise.all([outer, prefetch(range('r/0003'))])
       sizes.push(state.keyIndexBytes)
     }
     expect(sizes[1]).toBe(sizes[0])
