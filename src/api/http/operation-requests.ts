@@ -2,6 +2,8 @@
 
 import type { IncomingHttpHeaders } from 'node:http'
 import { operationLimits } from '../../protocol/rest.ts'
+import { isObject } from '../../service/input/input.ts'
+import { countOperations } from '../../service/parse.ts'
 import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
@@ -22,6 +24,7 @@ const maxUnstreamedBytes = 256 * 1024
 
 /** A body of this size may have hundreds of writes. */
 const minBulkBodyBytes = 48 * 1024
+const minPackedBulkWrites = 500
 
 type OperationBody = {
   readonly format: BodyFormat
@@ -49,15 +52,30 @@ export async function readOperationBody(
     memoryPerBodyByte: format === 'json' ? 2 : 1,
   } as const
   const bytes = await bodyReader.read(response, permit, limit)
-  if (bytes.length >= minBulkBodyBytes && mayWaitUndecoded(response.message.headers))
-    await writes.waitForBulkRoom(permit)
+  const isBulk = bytes.length >= minBulkBodyBytes
+  if (isBulk && mayWaitUndecoded(response.message.headers)) await writes.waitForBulkRoom(permit)
   const body = await decodeBody(format, bytes)
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
   }
   const unknownField = Object.keys(body).find((name) => !allowedFields.includes(name))
   if (unknownField !== undefined) throw invalid(unknownField, `This route has no field ${unknownField}`)
-  return { format, fields: { ...body } }
+  const fields: OperationBody['fields'] = { ...body }
+  // A smaller body can have as many writes if they are packed. They are not objects yet, so it can still wait.
+  const isPackedBulk = !isBulk && fields['packed'] === true && countWrites(fields) >= minPackedBulkWrites
+  if (isPackedBulk && mayWaitUndecoded(response.message.headers)) await writes.waitForBulkRoom(permit)
+  return { format, fields }
+}
+
+/** Counts the operations of an unparsed transaction, or of the transactions in a batch. */
+function countWrites(body: OperationBody['fields']): number {
+  const { operations } = body
+  const branches = (Array.isArray(operations) ? operations : [body])
+    .filter(isObject)
+    .flatMap((transaction) => [transaction['then'], transaction['else']])
+  return branches
+    .filter(Array.isArray)
+    .reduce((sum, branch) => sum + countOperations(branch, { base64: false, isPacked: true }), 0)
 }
 
 /**
