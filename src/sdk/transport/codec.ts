@@ -47,6 +47,11 @@ export function packTransactionBody(
   return { body, encodedLists: body.subarray(1, listsEnd) }
 }
 
+/** The `encodedLists` of a transaction's body that has no other field. They follow the map's one type byte. */
+export function encodedListsOf(plainBody: Bytes): Bytes {
+  return plainBody.subarray(1)
+}
+
 /** Writes that the encoder turns into one byte string (`protocol/packed-writes.ts`). */
 export class PackedWrites {
   readonly writes: readonly (SetOperation | DeleteOperation)[]

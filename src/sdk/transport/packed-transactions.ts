@@ -22,14 +22,27 @@ const minRunLength = 4
 /** After a node has refused packed writes, its endpoint gets plain ones for this long. It may be upgraded by then. */
 const plainPeriodMs = 60_000
 
-/** Encodes a transaction. `estimatedBytes` is the initial size of the buffer. */
+/**
+ * Encodes a transaction. `estimatedBytes` is the initial size of the buffer. `buildPlainBody` is set if the body
+ * has packed writes.
+ */
 export function packTransaction(
-  { conditions, onSuccess, onFailure }: TransactionRequest,
+  transaction: TransactionRequest,
   estimatedBytes: number,
-): ReturnType<typeof packTransactionBody> & { readonly isPacked: boolean } {
+): ReturnType<typeof packTransactionBody> & { readonly buildPlainBody?: () => Bytes } {
+  const { conditions, onSuccess, onFailure } = transaction
   const lists = { conditions, onSuccess: withRuns(onSuccess), onFailure: withRuns(onFailure) }
-  const isPacked = lists.onSuccess.length + lists.onFailure.length < onSuccess.length + onFailure.length
-  return { isPacked, ...packTransactionBody(lists, { isPacked, estimatedBytes }) }
+  const hasRuns = lists.onSuccess.length + lists.onFailure.length < onSuccess.length + onFailure.length
+  if (!hasRuns || Object.values(lists).some((parts) => parts.some(hasByteOrderMark)))
+    return packTransactionBody(transaction, { isPacked: false, estimatedBytes })
+  const encoded = packTransactionBody(lists, { isPacked: true, estimatedBytes })
+  // The plain body is made from the packed one, because the application may have changed its buffers by then.
+  return { ...encoded, buildPlainBody: () => pack(withoutRuns(requireFields(unpack(encoded.body)))) }
+}
+
+/** `unpack` drops the mark from the start of a long text, so an older node would get another key. */
+function hasByteOrderMark(part: object): boolean {
+  return Object.values(part).some((field) => typeof field === 'string' && field.startsWith('\ufeff'))
 }
 
 function withRuns(branch: readonly Operation[]): readonly object[] {
@@ -93,26 +106,23 @@ export function withFallbackForOlderNodes(send: SendRequest): SendRequest {
       if (response.status !== 400 || readNodeError(response)?.field !== 'packed') return response
       plainUntilByEndpoint.set(endpoint, performance.now() + plainPeriodMs)
     }
-    // The plain body is made from the packed one, because the application may have changed its buffers by now.
-    const body = pack(withoutRuns(requireFields(unpack(request.body as Bytes))))
-    return send(endpoint, { ...request, body }, options)
+    return send(endpoint, { ...request, body: request.buildPlainBody?.() }, options)
   }
   return (endpoint, request, options) =>
-    (request.isPacked ? sendPackedOrPlain : send)(endpoint, request, options)
+    (request.buildPlainBody ? sendPackedOrPlain : send)(endpoint, request, options)
 }
 
-/** Returns a batch or a transaction with plain operations. */
+/** Returns a transaction with plain operations. */
 function withoutRuns(packedFields: ResponseFields): ResponseFields {
   const fields: Record<string, unknown> = { ...packedFields, packed: undefined }
-  for (const name of ['operations', 'then', 'else'])
-    if (name in fields) fields[name] = readObjectList(fields, name).flatMap(plainOperationsOf)
+  for (const name of ['then', 'else']) fields[name] = readObjectList(fields, name).flatMap(plainOperationsOf)
   return fields
 }
 
 const keyDecoder = new TextDecoder('utf-8', { ignoreBOM: true })
 
 function plainOperationsOf(element: ResponseFields): readonly ResponseFields[] {
-  if (element['op'] !== 'packed') return [element['op'] === 'transaction' ? withoutRuns(element) : element]
+  if (element['op'] !== 'packed') return [element]
   const { writes, ...shared } = element
   const operations: ResponseFields[] = []
   readPackedWrites(writes as Bytes, (keyBytes, value) => {

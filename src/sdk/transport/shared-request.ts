@@ -10,9 +10,9 @@ export type HttpRequest = {
   /** The encoded path, beginning with `/v1`. */
   readonly path: string
   readonly headers?: Readonly<Record<string, string>>
-  readonly body?: Uint8Array<ArrayBuffer> | string
-  /** True if the body has packed writes, which older nodes refuse (`packed-transactions.ts`). */
-  readonly isPacked?: boolean
+  readonly body?: Uint8Array<ArrayBuffer> | string | undefined
+  /** Set if the body has packed writes, which older nodes refuse (`packed-transactions.ts`). */
+  readonly buildPlainBody?: (() => Uint8Array<ArrayBuffer>) | undefined
   /**
    * If set, the body of a 2xx response is not buffered. The caller reads it from `stream`, even after the
    * call has ended.
