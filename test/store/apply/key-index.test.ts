@@ -182,6 +182,25 @@ describe('loading a range', () => {
     expect(await machine.runAt(state.time + 1000, range())).toMatchObject([{ deleted: 3 }])
   })
 
+  it('stops at the lowest of several deferred rows, whichever was written first', async () => {
+    await using testStates = new TestStates()
+    const large = ['r/0003', 'r/0001']
+    const writes = [...fill(5), ...large.map((key) => set(key, 'v'.repeat(20_000), { ttl: 100 }))]
+    const { machine, prefetch } = await setUp(testStates, writes, { overlayBytes: 10_000 })
+    for (const key of large)
+      await machine.run({ type: 'touch', token, store, key: bytes(key), ttl: 10_000, conditions: [] })
+    await prefetch()
+    expect(await machine.run(range())).toMatchObject([{ deleted: 5 }])
+  })
+
+  it('does not take the keys after the range for missing, if too many of them are unflushed to merge', async () => {
+    await using testStates = new TestStates()
+    const { machine, prefetch } = await setUp(testStates, fill(3))
+    await machine.run(...fill(200, 's/'))
+    await prefetch()
+    expect(await machine.run(range('s/'))).toMatchObject([{ deleted: 200 }])
+  })
+
   it('stops at a pointer of an older version, from where the delete reads the rows', async () => {
     await using testStates = new TestStates()
     const level = await (await backends[0].make(testStates)).open()

@@ -12,6 +12,7 @@ import {
 import { decodeValidated, encodeValidated } from '../../../src/store/commands/validation.ts'
 import { maxTtlMs } from '../../../src/store/model/bounds.ts'
 import type { Command, Operation } from '../../../src/store/model/commands.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import { packWrites } from '../../support/packed-writes.ts'
 import { bytes, inSession, set, underKey } from '../../support/state-fixtures.ts'
 
@@ -65,6 +66,23 @@ it.each([0xffff, 0x10000])('keeps a key of %i bytes intact', (length) => {
   expect(
     JSON.stringify(decoded.type === 'transaction' && decoded.then) === JSON.stringify(command.then),
   ).toBe(true)
+})
+
+it('keeps the expiry of each set, whichever expiry the set before it has', () => {
+  const ttls = [
+    ...([5, 6, 'none', 'keep'] as const),
+    ...[5, 6].map((time) => ({ until: asWallTime(time) })),
+    ...['a', 'b'].map((digit) => ({ lease: digit.repeat(32) })),
+  ]
+  const command = transaction(
+    ttls.flatMap((first) =>
+      ttls.flatMap((ttl) => [
+        { ...write, ttl: first },
+        { ...write, ttl },
+      ]),
+    ),
+  )
+  expect(decodeCommand(encodeCommand(command, 12))).toEqual(command)
 })
 
 it('finds a deletePrefix behind a run', () => {
