@@ -122,6 +122,7 @@ export function describePackedWrites(fixture: ContractFixture): void {
       ],
       ['a header that is cut off', Buffer.alloc(5), 'invalid-request', 'then.0.writes'],
       ['a key that is not UTF-8', packWrites([['a'], [Buffer.of(0xff)]]), 'invalid-key', 'then.1.key'],
+      ['a key with a stray byte', packWrites([[Buffer.of(0x80)]]), 'invalid-key', 'then.0.key'],
     ])('refuses %s', async (_, writes, code, field) => {
       expectProblem(
         await send(path, { packed: true, then: [{ op: 'packed', store, writes }] }),
@@ -148,6 +149,9 @@ export function describePackedWrites(fixture: ContractFixture): void {
       expect(await send('/v1/batch', { packed: true, operations })).toMatchObject({ status: 200 })
       const tooMany = { packed: true, operations: [...operations, { op: 'transaction', then: [deletes(1)] }] }
       expectProblem(await send('/v1/batch', tooMany), 400, 'invalid-request', 'operations')
+      const withEmptyRun = [...operations, { op: 'transaction', then: [deletes(0)] }]
+      const refusal = await send('/v1/batch', { packed: true, operations: withEmptyRun })
+      expectProblem(refusal, 400, 'invalid-request', 'operations')
     })
   })
 }

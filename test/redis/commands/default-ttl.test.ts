@@ -13,7 +13,7 @@ it('a Redis write without an expiry makes a key that never expires, even in a st
     await node.close()
   })
   const client = await server.open()
-  // The first three commands enter the log as plain writes. The node evaluates the others like scripts.
+  // The first four commands enter the log as plain writes. The node evaluates the others like scripts.
   const writes = ['SET k v', 'SETNX k v', 'INCR k', 'MSET k v l v', 'APPEND k v', 'MULTI;SET k v;GET k;EXEC']
   for (const lines of writes) {
     await client.send('DEL k')

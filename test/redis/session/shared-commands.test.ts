@@ -123,6 +123,21 @@ describe('MSET and DEL of many keys', () => {
     expect(await client.send('GET k')).toBe('$last')
   })
 
+  it('get a revision each in a pipeline if they have one key in common, so that a watch sees both', async () => {
+    const { node, open } = await serve()
+    const client = await open()
+    const { revision } = node.state
+    expect(await client.pipeline(['MSET a 1 b 1', 'MSET c 2 b 2'])).toEqual(['+OK', '+OK'])
+    expect(node.state.revision).toBe(revision + 2)
+  })
+
+  it('MSET removes the TTL of a key', async () => {
+    const { client } = await serveAndRecord()
+    await client.send('SET a 1 EX 100')
+    await client.send('MSET a 2 b 2')
+    expect(await client.send('TTL a')).toBe(':-1')
+  })
+
   it('write nothing if one value is refused, and fail no other command of the pipeline', async () => {
     const { client } = await serveAndRecord()
     await client.send(['AUTH', 'small', secrets.admin])

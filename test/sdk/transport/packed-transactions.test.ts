@@ -110,6 +110,21 @@ function sortFields(fields: object): unknown {
   return Object.entries(fields).sort(([one], [other]) => (one < other ? -1 : 1))
 }
 
+it.each([{ ttl: '1h' }, { expires: 2 ** 42 }, { lease: 'a'.repeat(32) }, { contentType: 'a/b' }])(
+  'sets with %o share no run with other sets, in either branch',
+  async (options) => {
+    const { client, bodies, forms } = clientOf('old', 'old')
+    const sets = [options, {}].flatMap((shared) => keys.map((key) => op.set('default', key, 'v', shared)))
+    await client
+      .transaction()
+      .onSuccess(...keys.map((key) => op.delete('default', key)))
+      .onFailure(...sets)
+      .commit()
+    expect(forms()).toEqual([true, false])
+    expect(bodies[1]).toHaveProperty('else', sets)
+  },
+)
+
 it('sends plain writes to an older node for a minute, and then tries packed ones again', async () => {
   const { store, forms } = clientOf('old', 'old', 'old')
   await store.setMany(pairs('1'))
@@ -162,6 +177,14 @@ it('setMany copies each value before it takes the next entry', async () => {
     expect(Buffer.alloc(size, at).equals((await store.get(`bytes/${at}`)) ?? Buffer.of(0))).toBe(true)
     expect(await store.getText(`text/${at}`)).toBe('€'.repeat(size))
   }
+})
+
+it('setMany does not cut off a text at the end of a shared block', async () => {
+  const { store } = clientOf()
+  const text = '€'.repeat(1000)
+  const names = Array.from({ length: 60 }, (_, at) => `long/${at}`)
+  await store.setMany(names.map((key) => [key, text]))
+  expect(new Set(await Promise.all(names.map((key) => store.getText(key))))).toEqual(new Set([text]))
 })
 
 it.each([
