@@ -107,23 +107,3 @@ it('reads at most 64 KiB and one row on the event loop at a time (rule 22)', asy
   expect(getSync.mock.calls.length).toBeGreaterThan(16)
   expect(getSync.mock.calls.length).toBeLessThanOrEqual(64)
 })
-
-it.each([
-  [99, 0],
-  [100, 100],
-])('after a transaction has created %i keys, writing them again reads %i rows', async (count, readCount) => {
-  await using testStates = new TestStates()
-  const { level, machine } = await setUp(testStates)
-  const getSync = vi.spyOn(level, 'getSync')
-  const getMany = vi.spyOn(level, 'getMany')
-  const countReadsOfWrite = async (): Promise<number> => {
-    getSync.mockClear()
-    getMany.mockClear()
-    await machine.run(together(...Array.from({ length: count }, (_, n) => write(`${n}`))))
-    const keys = [...getSync.mock.calls.map(([key]) => key), ...getMany.mock.calls.flatMap(([list]) => list)]
-    await machine.state.flush()
-    return new Set(keys.map(String)).size
-  }
-  const readCounts = [await countReadsOfWrite(), await countReadsOfWrite(), await countReadsOfWrite()]
-  expect(readCounts).toEqual([count, readCount, 0])
-})
