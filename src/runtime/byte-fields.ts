@@ -13,11 +13,22 @@ export function putUint16(target: Uint8Array, at: number, value: number): number
 }
 
 export function putUint32(target: Uint8Array, at: number, value: number): number {
-  return putUint16(target, putUint16(target, at, value >>> 16), value)
+  target[at] = value >>> 24
+  target[at + 1] = value >>> 16
+  target[at + 2] = value >>> 8
+  target[at + 3] = value
+  return at + 4
 }
 
 export function putUint48(target: Uint8Array, at: number, value: number): number {
-  return putUint32(target, putUint16(target, at, (value / 2 ** 32) | 0), value | 0)
+  const high = value / 2 ** 32
+  target[at] = high >>> 8
+  target[at + 1] = high
+  target[at + 2] = value >>> 24
+  target[at + 3] = value >>> 16
+  target[at + 4] = value >>> 8
+  target[at + 5] = value
+  return at + 6
 }
 
 export function uint16At(source: Uint8Array, at: number): number {
