@@ -162,7 +162,8 @@ export const defaultThresholds = {
   readBytes: 32 * mebibyte,
   /**
    * A read in the thread pool must wait while a LevelDB batch is being written, but a synchronous read need
-   * not. So during a batch, up to this many rows are read synchronously on the event loop.
+   * not. So during a batch, up to this many rows are read synchronously on the event loop. A group of commands
+   * that needs more rows always uses the thread pool.
    */
   syncReadKeys: 64,
   /**
