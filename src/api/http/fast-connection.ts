@@ -24,6 +24,8 @@ export type FastConnectionDependencies = {
   readonly onRequestTimeout: (socket: Socket) => void
   /** Hands the socket to `node:http`, which adds its listeners. */
   readonly attachToNodeHttp: (socket: Socket) => void
+  /** Called before `node:http` gets the first bytes of a request whose method is `HEAD`. */
+  readonly onHeadMethod: (socket: Socket) => void
   /** Whether `node:http` is still responding to a request on the socket. */
   readonly isNodeHttpResponding: (socket: Socket) => boolean
   /**
@@ -121,6 +123,7 @@ export class FastConnection {
     const request = head && toFastRequest(chunk, head, socket)
     if (head !== undefined) this.#lastHeaderLines = head.headers
     if (request === undefined || !this.#tryHandle(request)) {
+      if (chunk.toString('latin1', 0, 5) === 'HEAD ') this.#deps.onHeadMethod(socket)
       this.#passToNodeHttp(chunk, head === undefined ? -1 : head.requestBytes - chunk.length)
     }
   }

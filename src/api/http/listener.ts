@@ -140,6 +140,7 @@ export function createListener(options: {
       for (const nodeHttpListener of nodeHttpListeners) Reflect.apply(nodeHttpListener, server, [socket])
     },
     isNodeHttpResponding: (socket) => connections.isResponding(socket),
+    onHeadMethod: (socket) => connections.recordHeadMethod(socket),
     hasWaitingRequest: (socket) => connections.hasWaitingRequest(socket),
   }
   // Node's own method is replaced, because Node does not know the requests on the fast path. It would take a

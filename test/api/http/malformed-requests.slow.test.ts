@@ -103,6 +103,18 @@ test.each([
 )
 
 test.each([
+  ['has no body for HEAD', head('HEAD', `/${'x'.repeat(70_000)}`), /\r\n\r\n$/],
+  ['has a body after a HEAD', head('HEAD', '/livez') + head('GET', `/${'x'.repeat(70_000)}`), /\}$/],
+])('the refusal of an oversized request %s', async (_case, bytes, end) => {
+  const client = await (await startApiFixture()).raw()
+  client.say(bytes)
+  await client.until(({ heard }) => heard.includes('HTTP/1.1 431'))
+  client.socket.end()
+  await client.until(({ closed }) => closed)
+  expect(client.heard).toMatch(end)
+})
+
+test.each([
   ['head', `PUT ${path} HTTP/1.1\r\nHost: x\r\n`],
   ['body', `${head('PUT', path, 'Content-Length: 10\r\n')}half`],
   ['chunk', `${head('PUT', path, 'Transfer-Encoding: chunked\r\n')}5\r\nab`],
