@@ -34,8 +34,8 @@ function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
 describe('the read barrier', () => {
   it('sends one ReadIndex request for all waiting reads', async () => {
     const { barrier, add, settled } = setUp()
-    add('one')
-    add('two')
+    void add('one')
+    void add('two')
     const id = barrier.startRound()
     barrier.handleResponse(id, 5, 5)
     expect(await settled()).toEqual(['one', 'two'])
@@ -44,9 +44,9 @@ describe('the read barrier', () => {
 
   it('never lets a read use a ReadIndex requested before it arrived (rule 19)', async () => {
     const { barrier, add, settled } = setUp()
-    add('early')
+    void add('early')
     const first = barrier.startRound()
-    add('late')
+    void add('late')
     expect(barrier.isRequestDue).toBe(false)
     barrier.handleResponse(first, 5, 5)
     expect(await settled()).toEqual(['early'])
@@ -57,10 +57,10 @@ describe('the read barrier', () => {
 
   it('reports the wait of a retried read from its arrival', () => {
     const { clock, barrier, add, waitsMs } = setUp()
-    add('retried')
+    void add('retried')
     barrier.startRound()
     clock.now = 70
-    add('later')
+    void add('later')
     barrier.retry()
     clock.now = 90
     barrier.handleResponse(barrier.startRound(), 5, 5)
@@ -72,7 +72,7 @@ describe('the read barrier', () => {
     for (const nonce of [1_800_000_000, 1_800_000_001, 2 ** 32 - 1]) {
       const { barrier, add } = setUp({ nonce })
       for (let round = 0; round < 1000; round++) {
-        add('read')
+        void add('read')
         const id = barrier.startRound()
         barrier.handleResponse(id, 1, 1)
         expect(Number.isSafeInteger(id)).toBe(true)
@@ -84,7 +84,7 @@ describe('the read barrier', () => {
 
   it('a confirmed read waits until this node has applied its index', async () => {
     const { barrier, add, settled } = setUp()
-    add('read')
+    void add('read')
     barrier.handleResponse(barrier.startRound(), 5, 3)
     barrier.releaseAppliedReads(4)
     expect(await settled()).toEqual([])
@@ -94,7 +94,7 @@ describe('the read barrier', () => {
 
   it('retries a ReadIndex request with a new id after a timeout', async () => {
     const { clock, barrier, add, settled } = setUp()
-    add('read')
+    void add('read')
     const first = barrier.startRound()
     clock.now = 100
     barrier.tick(true)
@@ -108,13 +108,13 @@ describe('the read barrier', () => {
 
   it('accepts a late response to a retried ReadIndex request, so that reads succeed on a slow link', async () => {
     const { clock, barrier, add, settled } = setUp()
-    add('early')
+    void add('early')
     const asked: number[] = []
     for (let round = 0; round < 5; round++) {
       asked.push(barrier.startRound())
       clock.now += 100
       barrier.tick(true)
-      if (round === 1) add('late')
+      if (round === 1) void add('late')
     }
     // The second request was sent before the late read arrived, so its response cannot confirm that read.
     barrier.handleResponse(asked[1] ?? 0, 5, 9)
@@ -130,7 +130,7 @@ describe('the read barrier', () => {
 
   it('retries a ReadIndex request at the next tick if the leader could not confirm it', () => {
     const { barrier, add } = setUp()
-    add('read')
+    void add('read')
     barrier.handleResponse(barrier.startRound(), undefined, 0)
     expect(barrier.isRequestDue).toBe(false)
     barrier.tick(false)
@@ -139,7 +139,7 @@ describe('the read barrier', () => {
 
   it('retries a ReadIndex request at once after a leader change', () => {
     const { barrier, add } = setUp()
-    add('read')
+    void add('read')
     barrier.startRound()
     barrier.retry()
     expect(barrier.isRequestDue).toBe(true)
@@ -167,7 +167,7 @@ describe('the read barrier', () => {
     controller.abort(new Error('enough'))
     await expect(first).rejects.toThrow('enough')
     expect(barrier.waitingCount).toBe(0)
-    add('third')
+    void add('third')
     expect(barrier.waitingCount).toBe(1)
   })
 

@@ -67,7 +67,7 @@ it('rate-limit-redis increments, decrements and resets a counter', async () => {
   const store = new RedisStore({
     sendCommand: (command: string, ...args: string[]) => client.call(command, ...args) as Promise<never>,
   })
-  store.init({ windowMs: 60_000 } as Parameters<typeof store.init>[0])
+  await store.init({ windowMs: 60_000 } as Parameters<typeof store.init>[0])
   expect(await store.increment('address')).toMatchObject({ totalHits: 1 })
   expect(await store.increment('address')).toMatchObject({ totalHits: 2, resetTime: expect.any(Date) })
   await store.decrement('address')

@@ -53,8 +53,8 @@ it('a node serves many readers of large values in less than 1 GiB of memory (rul
   }, 10)
   using _ = { [Symbol.dispose]: () => clearInterval(sampler) }
 
-  await times(300, async () => expectBytes(await ask(`${store}/keys/k0`), value.length))
-  await times(50, async () => expectBytes(await ask(`${store}/keys?values=true`), value.length))
+  await times(300, async () => await expectBytes(await ask(`${store}/keys/k0`), value.length))
+  await times(50, async () => await expectBytes(await ask(`${store}/keys?values=true`), value.length))
   const gets = JSON.stringify(names.slice(0, 20).map((key) => ({ op: 'get', store: 'default', key })))
   await times(6, async (n) => {
     const [path, field] = n % 2 === 0 ? ['/v1/batch', 'operations'] : ['/v1/transactions', 'then']
