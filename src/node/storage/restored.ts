@@ -1,8 +1,12 @@
 // Handles `--restored`, with which an operator declares that the data directory was restored from a copy.
 // With `--restored=LABEL` the flag takes effect only once, so that a pod can restart with the same flags.
 
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
+import { FindingError } from '../../protocol/diagnosis.ts'
+import type { Member, MemberId } from '../../raft/types.ts'
 import { readSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
+import type { HostEnvironment } from '../config/settings.ts'
+import { cannotRestoreOneOfTwoVotersFinding, cannotRestoreSoleVoterFinding } from '../diagnosis/fatal.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { DataDirectory } from './data-directory.ts'
 
@@ -37,4 +41,40 @@ export async function applyRestoredFlag(
   }
   await declareRestored()
   await writeSmallFile(disk, path, { label: restored, at: new Date(clock.wall()).toISOString() })
+}
+
+type RestoredNode = {
+  readonly self: MemberId
+  readonly directory: string
+  readonly host?: HostEnvironment | undefined
+  /** The peer ids of the nodes in the configuration file. */
+  readonly configuredPeers?: readonly MemberId[] | undefined
+}
+
+/** The members in the newest configuration of the restored log, and whether the cluster had accepted that log. */
+type RestoredLog = { readonly members: readonly Member[]; readonly isLogAdmitted: boolean }
+
+/**
+ * Throws if `--restored` would leave the cluster without a quorum. A restored node cannot vote until a
+ * quorum of the other voters has accepted its log.
+ */
+export function refuseRestoreWithoutQuorum(
+  { self, directory, configuredPeers = [], host = { type: 'shell' } }: RestoredNode,
+  { members, isLogAdmitted }: RestoredLog,
+): void {
+  const ownMember = members.find(({ peer }) => peer === self)
+  if (ownMember === undefined) return
+  const others = members.filter((member) => member !== ownMember)
+  const restoredCopy = { host, own: { ...ownMember, data: resolve(directory) } }
+  const hasUnknownNodes = configuredPeers.some((peer) => !members.some((member) => member.peer === peer))
+  if (others.every(({ voter }) => !voter)) {
+    const replicas = others.map(({ id }) => id)
+    throw new FindingError(cannotRestoreSoleVoterFinding(restoredCopy, { hasUnknownNodes, replicas }))
+  }
+  // A cluster of two voters does not need `--restored`, because the other voter has every committed entry and
+  // every election needs its vote. That does not hold with a third member, which may have become a voter since
+  // the copy was made.
+  const [otherVoter] = members.length === 2 && members.every(({ voter }) => voter) ? others : []
+  if (otherVoter !== undefined && isLogAdmitted && !hasUnknownNodes)
+    throw new FindingError(cannotRestoreOneOfTwoVotersFinding(restoredCopy, otherVoter.id))
 }
