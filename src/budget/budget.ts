@@ -4,7 +4,7 @@
 // A request may wait for the pools `bodies`, `answers` and `scripts`, but only in this order, which prevents
 // deadlocks. Requests never wait for the other pools.
 
-import type { QueueLevel } from '../node/node-api.ts'
+import type { QueueLevel } from '../node/status-api.ts'
 import { ConnectionLimiter, maxConnections } from './connection-limit.ts'
 import { Pool, type PoolLimits } from './pool.ts'
 import { SharedCounters } from './shared-counters.ts'

@@ -10,7 +10,8 @@
 // capacity that one reservation at a time may use. That reservation never waits again, and can therefore
 // finish. Very large reservations use the overdraft too, so that they block no queue.
 
-import type { QueueLevel, WaitOptions } from '../node/node-api.ts'
+import type { WaitOptions } from '../node/node-api.ts'
+import type { QueueLevel } from '../node/status-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type ClientConnection, Reservation } from './reservation.ts'
 import {

@@ -1,7 +1,7 @@
 // Measures the results that the node's thread sends to a client thread, and splits long results into parts.
 // The node's thread also runs Raft, and encoding a long result in one piece would block it.
 
-import type { WatchEvent } from '../node/node-api.ts'
+import type { WatchEvent } from '../node/watch-api.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { HistoryQuery, HistoryResults, LocalState } from '../store/model/reads.ts'
 import type { Token } from '../store/model/tokens.ts'

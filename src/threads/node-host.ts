@@ -6,16 +6,11 @@ import { maxUnreservedBytes } from '../budget/budget.ts'
 import { mayBeBulk } from '../node/admission/admission-control.ts'
 import type { TokenReport } from '../node/monitoring/audit-log.ts'
 import type { UsageApi } from '../node/monitoring/usage-meter.ts'
-import type {
-  EncodedWriteSet,
-  LocalNode,
-  LoginCheck,
-  NodeReports,
-  ReadTarget,
-  StaleReadLimits,
-  WatchQuery,
-} from '../node/node-api.ts'
-import { type RestoreOptions, reportOf, type WaitOptions } from '../node/node-api.ts'
+import type { EncodedWriteSet, LocalNode, LoginCheck, ReadTarget, StaleReadLimits } from '../node/node-api.ts'
+import { reportOf, type WaitOptions } from '../node/node-api.ts'
+import type { RestoreOptions } from '../node/restore-api.ts'
+import type { NodeReports } from '../node/status-api.ts'
+import type { WatchQuery } from '../node/watch-api.ts'
 import type { ResolvedAuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { unpooledCopy } from '../runtime/bytes.ts'

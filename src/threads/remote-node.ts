@@ -11,18 +11,15 @@ import type {
   CommandResult,
   NodeApi,
   NodeCondition,
-  NodeReports,
   ReadTarget,
-  RestoreOptions,
-  RestoreResult,
   ScriptEvaluationStarter,
   SettledResult,
   WaitOptions,
-  WatchEvent,
-  WatchQuery,
-  WatchStream,
 } from '../node/node-api.ts'
+import type { RestoreOptions, RestoreResult } from '../node/restore-api.ts'
 import { encodeWriteSet } from '../node/scripts/script-queue.ts'
+import type { NodeReports } from '../node/status-api.ts'
+import type { WatchEvent, WatchQuery, WatchStream } from '../node/watch-api.ts'
 import { encodeEach, onlyResult } from '../node/writes/calls.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { itemsPerStep } from '../runtime/yielding.ts'

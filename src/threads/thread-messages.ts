@@ -7,9 +7,9 @@ import type {
   EvaluationRequest,
   NodeCondition,
   SettledResult,
-  WatchEvent,
   WriteTiming,
 } from '../node/node-api.ts'
+import type { WatchEvent } from '../node/watch-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'

@@ -3,7 +3,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { expect, it, onTestFinished } from 'vitest'
 import { exposeGarbageCollector } from '../../src/cli/server/heap.ts'
-import type { WatchQuery } from '../../src/node/node-api.ts'
+import type { WatchQuery } from '../../src/node/watch-api.ts'
 import { secrets } from '../support/bootstrap.ts'
 import { startNode, startTrivet } from '../support/resp-client.ts'
 import { serveRest } from '../support/serve-node.ts'

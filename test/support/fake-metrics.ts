@@ -1,6 +1,6 @@
 // Fixed metrics for a fake node: it is the leader, has appended three times, and has one non-empty queue.
 
-import type { NodeMetrics } from '../../src/node/node-api.ts'
+import type { NodeMetrics } from '../../src/node/status-api.ts'
 
 export const fakeMetrics: NodeMetrics = {
   raft: {

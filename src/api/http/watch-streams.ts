@@ -3,7 +3,7 @@
 
 import { jsonCost } from '../../budget/costs.ts'
 import type { Reservation } from '../../budget/reservation.ts'
-import type { WatchEvent, WatchStream } from '../../node/node-api.ts'
+import type { WatchEvent, WatchStream } from '../../node/watch-api.ts'
 import type { ChunkSource } from './direct-response.ts'
 
 type WatchStreamOptions = {

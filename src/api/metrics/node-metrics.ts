@@ -1,7 +1,7 @@
 // Defines which of the node's stats Prometheus sees, and under which names. `docs/reference/metrics.md` says
 // which metrics to monitor.
 
-import type { NodeMetrics, QueueLevel } from '../../node/node-api.ts'
+import type { NodeMetrics, QueueLevel } from '../../node/status-api.ts'
 import type { NodeStats } from '../../service/status.ts'
 import { histogram, type Metric } from './durations.ts'
 

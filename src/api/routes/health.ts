@@ -2,7 +2,7 @@
 // OpenAPI document.
 
 import type { FastifyReply } from 'fastify'
-import type { NotReadyReport } from '../../node/node-api.ts'
+import type { NotReadyReport } from '../../node/status-api.ts'
 import { Health } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { GateRule } from '../gate.ts'

@@ -8,7 +8,7 @@
 
 import type { Logger } from 'pino'
 import type { NodeAddress } from '../../node/config/settings.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
+import type { MemberStatus } from '../../node/status-api.ts'
 import { messageOf, TrivetError } from '../../protocol/errors.ts'
 import type { NewMember } from '../../protocol/rest.ts'
 import { majority } from '../../raft/quorum.ts'

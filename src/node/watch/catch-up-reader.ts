@@ -18,7 +18,7 @@ import {
   type WatchLogPage,
   type WatchLogQuery,
 } from '../../store/watch-log/watch-log-reader.ts'
-import type { WatchEnd, WatchEvent } from '../node-api.ts'
+import type { WatchEnd, WatchEvent } from '../watch-api.ts'
 import type { CatchUpScheduler } from './catch-up-scheduler.ts'
 import { keyAsLatin1, type WatchedRange } from './watch-filter.ts'
 import type { WatchIndex } from './watch-index.ts'

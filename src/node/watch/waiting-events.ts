@@ -1,7 +1,7 @@
 // Counts the memory of the events that wait to be sent to this node's watchers. Watchers share event objects,
 // so each event counts once.
 
-import type { WatchEvent } from '../node-api.ts'
+import type { WatchEvent } from '../watch-api.ts'
 
 /** The approximate memory of an event besides its key and its value, in bytes. */
 const eventOverheadBytes = 200

@@ -6,7 +6,7 @@ import { grantedPrefixes, permits } from '../../store/model/grants.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
 import type { Principal } from '../../store/model/tokens.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { WatchEnd, WatchQuery } from '../node-api.ts'
+import type { WatchEnd, WatchQuery } from '../watch-api.ts'
 import { keyAsLatin1, WatchFilter } from './watch-filter.ts'
 import type { Watcher } from './watcher.ts'
 

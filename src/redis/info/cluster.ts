@@ -3,7 +3,7 @@
 // leader, which saves forwarding them.
 
 import { hash } from 'node:crypto'
-import type { ClusterStatus, MemberStatus } from '../../node/node-api.ts'
+import type { ClusterStatus, MemberStatus } from '../../node/status-api.ts'
 import { RedisError } from '../resp/errors.ts'
 import type { RedisReply } from '../resp/reply.ts'
 

@@ -4,7 +4,7 @@
 // The watch starts when the first listener joins, and ends when the last listener leaves. If the watch ends
 // for another reason, the feed tells all listeners that they may miss changes.
 
-import type { WatchEvent } from '../../node/node-api.ts'
+import type { WatchEvent } from '../../node/watch-api.ts'
 import type { Logger } from '../../service/listening.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import type { Service } from '../../service/service.ts'

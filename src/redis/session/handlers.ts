@@ -1,7 +1,7 @@
 // Executes one command for a connection. This file has the handlers of the commands that need the connection
 // or the node.
 
-import type { ClusterStatus } from '../../node/node-api.ts'
+import type { ClusterStatus } from '../../node/status-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { forEachGroupYielding, forEachYielding } from '../../runtime/yielding.ts'
 import { keywordOf, missingArgument, parseInteger, truncatedTextOf } from '../commands/arguments.ts'

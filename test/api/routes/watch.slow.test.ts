@@ -2,7 +2,7 @@
 // other clients.
 
 import { expect, test } from 'vitest'
-import type { WatchEvent } from '../../../src/node/node-api.ts'
+import type { WatchEvent } from '../../../src/node/watch-api.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { secrets } from '../../support/bootstrap.ts'
 import { EventStream } from '../../support/event-stream.ts'

@@ -3,7 +3,7 @@
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { ClockMonitor } from '../../../src/node/health/clock-monitor.ts'
-import type { ClockOffsets } from '../../../src/node/node-api.ts'
+import type { ClockOffsets } from '../../../src/node/status-api.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
 function setUp() {

@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import type { MemberStatus } from '../../../src/node/node-api.ts'
+import type { MemberStatus } from '../../../src/node/status-api.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster, token } from '../../support/simulated-cluster.ts'

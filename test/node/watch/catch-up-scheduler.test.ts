@@ -3,8 +3,8 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
-import type { WatchQuery } from '../../../src/node/node-api.ts'
 import { CatchUpScheduler } from '../../../src/node/watch/catch-up-scheduler.ts'
+import type { WatchQuery } from '../../../src/node/watch-api.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { bytes, pausingClock, set, TestStates, tokens } from '../../support/state-fixtures.ts'

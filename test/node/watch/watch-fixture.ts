@@ -1,7 +1,7 @@
 // A watch hub over a state machine with an in-memory LevelDB and a manual clock, and readers for its streams.
 
-import type { WatchEvent, WatchQuery, WatchStream } from '../../../src/node/node-api.ts'
 import { WatchHub, type WatchHubOptions } from '../../../src/node/watch/watch-hub.ts'
+import type { WatchEvent, WatchQuery, WatchStream } from '../../../src/node/watch-api.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { StateMachineOptions } from '../../../src/store/state-machine.ts'
 import type { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
