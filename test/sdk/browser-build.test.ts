@@ -51,6 +51,7 @@ it('the SDK imports only its own files, the protocol, the tracing helper and the
     'src/protocol/problem.ts',
     'src/protocol/request-counts.ts',
     'src/protocol/rest.ts',
+    'src/protocol/row-frames.ts',
     'src/protocol/secret.ts',
     'src/protocol/settings.ts',
     'src/protocol/stores.ts',

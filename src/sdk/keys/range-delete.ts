@@ -4,6 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { RangeDeleted, RangeDeleteGuards } from '../../protocol/keys.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { Backend } from '../model/backend.ts'
+import { itemsOf } from '../model/levels.ts'
 import { checkUnicode, type DeleteOperation, type KeyBounds, op } from '../model/operations.ts'
 import { checkOptions, refuseEmptyBounds } from '../model/options.ts'
 import type { CallOptions, DeleteRangeOptions, Range } from '../model/types.ts'
@@ -48,7 +49,7 @@ async function planRangeDelete(
   // Only a listing tells which of the other keys expire.
   let deleted = 0
   let sparedLocks = 0
-  for await (const row of backend.list(store, { ...query, values: false })) {
+  for await (const row of itemsOf(backend.list(store, { ...query, values: false }))) {
     if (isSparedByRangeDelete(row, query.prefix)) sparedLocks += 1
     else deleted += 1
   }
@@ -112,7 +113,7 @@ export async function deleteRangeNonAtomic(
   const keysPerPart = Math.ceil((refusal.limit ?? defaultMaxRangeKeys) / 2)
   const partStartKeys: string[] = []
   let roomInPart = { keys: 0, length: 0 }
-  for await (const { key } of backend.list(store, { ...bounds, values: false, ...options })) {
+  for await (const { key } of itemsOf(backend.list(store, { ...bounds, values: false, ...options }))) {
     if (roomInPart.keys === 0 || roomInPart.length < key.length) {
       partStartKeys.push(key)
       roomInPart = { keys: keysPerPart, length: maxKeyLengthPerPart }
@@ -162,7 +163,7 @@ async function deleteKeyByKey(
     group = []
   }
   try {
-    for await (const row of backend.list(store, { prefix, start, end, values: false, ...options })) {
+    for await (const row of itemsOf(backend.list(store, { prefix, start, end, values: false, ...options }))) {
       if (isSparedByRangeDelete(row, prefix)) sparedCount += 1
       else group.push(op.delete(store, row.key))
       if (group.length === operationLimits.operations) await deleteGroup()

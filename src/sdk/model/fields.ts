@@ -110,7 +110,7 @@ export function readString(source: ResponseFields, name: string): string {
   return value
 }
 
-function readStrings(source: ResponseFields, name: string): readonly string[] {
+export function readStrings(source: ResponseFields, name: string): readonly string[] {
   const value = source[name]
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
   throw new Error(`${name} must be a list of strings`)

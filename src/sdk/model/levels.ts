@@ -40,6 +40,11 @@ export function checkLimit(limit: number | undefined, maxLimit = Number.MAX_SAFE
   throw new TrivetError('invalid-request', `limit must be a whole number ${rangeText}`, { field: 'limit' })
 }
 
+/** Yields the items of a listing that comes in groups. */
+export async function* itemsOf<Item>(groups: AsyncIterable<readonly Item[]>): AsyncGenerator<Item, void> {
+  for await (const group of groups) for (const item of group) yield item
+}
+
 /** Ends a listing after `limit` items. */
 export function limitItems<Item>(items: AsyncIterable<Item>, limit: number | undefined): AsyncIterable<Item> {
   return limit === undefined ? items : takeFirst(items, limit)

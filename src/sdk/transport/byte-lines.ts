@@ -1,4 +1,4 @@
-// Splits a body into lines as it arrives, and lines into server-sent events.
+// Reads a body as it arrives, and splits it into lines and server-sent events.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { withResolvers } from '../support/runtime.ts'
@@ -16,36 +16,42 @@ export type StreamReadOptions = {
 }
 
 /**
- * Yields the lines of UTF-8 text without their line ends, in one list for each chunk, because an await for
- * each line would cost more than its parsing. Drops an unfinished last line. Rejects as the stream does,
- * with the signal's reason, or with `deadline-exceeded` after a silence. Leaving the loop ends the stream.
+ * Yields the chunks of a body. Rejects as the stream does, with the signal's reason, or with `deadline-exceeded`
+ * after a silence. Leaving the loop ends the stream.
  */
-export async function* linesOf(
+export async function* chunksOf(
   stream: BodyStream,
   options: StreamReadOptions,
-): AsyncGenerator<string[], void, undefined> {
+): AsyncGenerator<Uint8Array, void, undefined> {
   const reader = stream.getReader()
-  const decoder = new TextDecoder()
-  // The parts of a line whose end has not arrived yet. They are kept as a list, because appending to a string
-  // would copy a long line once for each chunk.
-  let partialLine: string[] = []
   try {
     for (;;) {
       const { value, done } = await readChunk(reader, options)
       if (done) return
-      const lineParts = decoder.decode(value, { stream: true }).split('\n')
-      const unfinishedPart = lineParts.pop() ?? ''
-      if (lineParts.length > 0) {
-        lineParts[0] = partialLine.join('') + lineParts[0]
-        partialLine = []
-        yield lineParts.map((line) => (line.endsWith('\r') ? line.slice(0, -1) : line))
-      }
-      if (unfinishedPart !== '') partialLine.push(unfinishedPart)
+      yield value
     }
   } finally {
     // `cancel` rejects if the stream has already failed. That rejection is ignored, because the loop above
     // has already thrown the stream's error.
     reader.cancel().catch(() => {})
+  }
+}
+
+export class LineSplitter {
+  readonly #decoder = new TextDecoder()
+  /**
+   * The parts of a line whose end has not arrived yet. They are kept as a list, because appending to a string
+   * would copy a long line once for each chunk.
+   */
+  readonly #partialLine: string[] = []
+
+  /** Returns the lines of UTF-8 text that this chunk completes, without their line ends. */
+  push(chunk: Uint8Array): string[] {
+    const lines = this.#decoder.decode(chunk, { stream: true }).split('\n')
+    const unfinishedPart = lines.pop() ?? ''
+    if (lines.length > 0) lines[0] = this.#partialLine.splice(0).join('') + lines[0]
+    if (unfinishedPart !== '') this.#partialLine.push(unfinishedPart)
+    return lines.map((line) => (line.endsWith('\r') ? line.slice(0, -1) : line))
   }
 }
 
@@ -65,9 +71,10 @@ export async function* eventsOf(
   let eventName = ''
   let id: string | undefined
   let dataLines: string[] = []
-  for await (const lines of linesOf(stream, options)) {
+  const lines = new LineSplitter()
+  for await (const chunk of chunksOf(stream, options)) {
     const events: ServerSentEvent[] = []
-    for (const line of lines) {
+    for (const line of lines.push(chunk)) {
       if (line === '') {
         if (eventName !== '' || dataLines.length > 0)
           events.push({ event: eventName === '' ? 'message' : eventName, data: dataLines.join('\n'), id })

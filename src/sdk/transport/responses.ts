@@ -106,7 +106,7 @@ export function readStateRevision(response: HttpResponse): number {
   throw malformedBodyError(response, false, new Error(`it has no header ${fieldNames.revision}`))
 }
 
-function malformedBodyError(response: HttpResponse, isWrite: boolean, cause: unknown): TrivetError {
+export function malformedBodyError(response: HttpResponse, isWrite: boolean, cause: unknown): TrivetError {
   const causeText = messageOf(cause)
   const message = `${response.endpoint} returned status ${response.status} with an invalid body: ${causeText}`
   return isWrite ? unknownOutcomeError(message, cause) : new TrivetError('internal', message, { cause })

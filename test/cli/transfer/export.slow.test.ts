@@ -4,6 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { afterAll, beforeEach, expect, it } from 'vitest'
+import { rowFramesType } from '../../../src/protocol/row-frames.ts'
 import { trivetHere } from '../../support/cli-in-process.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 import { hashOf } from '../../support/fake-node.ts'
@@ -16,10 +17,13 @@ const bootstrapRecord = { tokens, stores: [{ name: 'default' }, { name: 'carts' 
 const start = (seed: number) => startRestCluster({ seed, nodes: 1, bootstrapRecord, api: { threads: 0 } })
 const [cluster, otherCluster] = [await start(1), await start(2)]
 
-/** Ends each listing in the middle of the line of `e/3`. */
+/** Sends each listing in JSON, as a node of 0.8.0 does, and ends it in the middle of the line of `e/3`. */
 const port = await freePorts(1)
 const cutter = createServer(async (request, response) => {
-  const headers = { authorization: `Bearer ${secret}`, accept: request.headers.accept ?? '' }
+  const headers = {
+    authorization: `Bearer ${secret}`,
+    accept: request.headers.accept?.replace(rowFramesType, '') ?? '',
+  }
   const answer = await fetch(`${cluster.next()}${request.url}`, { headers })
   const text = await answer.text()
   response.setHeader('Trivet-Revision', answer.headers.get('Trivet-Revision') ?? '')

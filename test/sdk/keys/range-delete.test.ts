@@ -11,7 +11,7 @@ it('a non-atomic deleteRange of more than 100,000 keys is split into several sma
   const parts: string[] = []
   const backend: Pick<Backend, 'list' | 'deleteRange'> = {
     async *list() {
-      for (const key of keys) yield { key, revision: 1, contentType: 'text/plain' }
+      yield keys.map((key) => ({ key, revision: 1, contentType: 'text/plain' }))
     },
     async deleteRange(_, { prefix, start, end }) {
       const deleted = keys.filter((key) => key >= start && key < end).length
@@ -28,7 +28,7 @@ it('a range with too many bytes of keys is split too, so that each part can keep
   const keys = Array.from({ length: 9000 }, (_, n) => `${10_000 + n}`.padEnd(4000, 'k'))
   const backend: Pick<Backend, 'list' | 'deleteRange'> = {
     async *list() {
-      for (const key of keys) yield { key, revision: 1, contentType: 'text/plain' }
+      yield keys.map((key) => ({ key, revision: 1, contentType: 'text/plain' }))
     },
     async deleteRange(_, { start, end }, { keepHistory }) {
       expect(keepHistory).toBe(true)
@@ -51,9 +51,9 @@ describe('a range that is refused because of its expired keys', () => {
     const row = { revision: 1, contentType: 'text/plain' }
     return {
       async *list() {
-        yield { ...row, key: 'a/1' }
-        yield { ...row, key: 'a/1/.lock/held', expires: new Date(1) }
-        yield { ...row, key: 'a/1/.lock/leased', expires: new Date(1), leased: true }
+        yield [{ ...row, key: 'a/1' }]
+        yield [{ ...row, key: 'a/1/.lock/held', expires: new Date(1) }]
+        yield [{ ...row, key: 'a/1/.lock/leased', expires: new Date(1), leased: true }]
       },
       deleteRange: () => Promise.reject(new TrivetError('range-too-large', 'Too many keys')),
       async run({ key }: { readonly key: string }) {

@@ -1,5 +1,7 @@
 // Reads the server-sent events of a watch, and checks their shape.
 
+import { decodeFrame } from '../../../protocol/row-frames.ts'
+import type { ArrivedEvent } from '../../model/backend.ts'
 import { withValueReaders } from '../../model/entry.ts'
 import { type ResponseFields, readDate, readInteger, readOptional, readString } from '../../model/fields.ts'
 import { fromBase64, readExpiryField } from '../../model/results.ts'
@@ -43,6 +45,18 @@ export function readWatchEvent({ event, data, id }: ServerSentEvent): StreamEven
     default:
       return undefined
   }
+}
+
+/** A key of a snapshot. */
+export type SnapshotKey = Extract<ArrivedEvent, { readonly type: 'set' }>
+
+/** Converts an event `rows`, which has keys of a snapshot. Throws if the event is invalid. */
+export function readSnapshotKeys({ data }: ServerSentEvent): SnapshotKey[] {
+  return decodeFrame(fromBase64(data)).rows.map(({ key, value, revision, contentType, expires }) => {
+    if (value === undefined) throw new Error('a key of the snapshot has no value')
+    const event = { type: 'set', key, value, revision, contentType } as const
+    return expires === undefined ? event : { ...event, expires: new Date(expires) }
+  })
 }
 
 /**

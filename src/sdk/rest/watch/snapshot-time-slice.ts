@@ -15,11 +15,13 @@ export class SnapshotTimeSlice {
   #keyCount = 0
   #startedAt = 0
 
-  /** Whether the stream should yield now. Must be called for each key. */
-  shouldYield(): boolean {
+  /** Whether the stream should yield now. Must be called after each key, or each frame of keys. */
+  shouldYield(isFrame = false): boolean {
     if (this.#keyCount === 0) this.#startedAt = performance.now()
     this.#keyCount += 1
-    return this.#keyCount % keysPerClockCheck === 0 && performance.now() - this.#startedAt >= sliceMs
+    return (
+      (isFrame || this.#keyCount % keysPerClockCheck === 0) && performance.now() - this.#startedAt >= sliceMs
+    )
   }
 
   async yield(): Promise<void> {

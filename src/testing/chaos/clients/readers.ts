@@ -5,7 +5,7 @@ import type { KeyPage, ListedKey, StreamEnd } from '../../../protocol/keys.ts'
 import type { Problem } from '../../../protocol/problem.ts'
 import type { WatchEvent } from '../../../sdk/index.ts'
 import { readWatchEvent } from '../../../sdk/rest/watch/events.ts'
-import { eventsOf, linesOf } from '../../../sdk/transport/byte-lines.ts'
+import { chunksOf, eventsOf, LineSplitter } from '../../../sdk/transport/byte-lines.ts'
 import type { Change, Listing, WatchRecord } from '../checks/stream-verdict.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { type ClientLoops, type LoopIteration, signalWithTimeout } from './client-loops.ts'
@@ -71,8 +71,9 @@ export class ListingAndWatchClients {
     const path = `keys?prefix=${prefix}&values=${includesValues}&reverse=${reverse}`
     const response = await this.#getFromRandomNode(iteration, path, { accept: 'application/x-ndjson' })
     const items: Change[] = []
-    for await (const lines of linesOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
-      for (const text of lines) {
+    const lines = new LineSplitter()
+    for await (const chunk of chunksOf(bodyOf(response), { idleTimeoutMs: requestTimeoutMs })) {
+      for (const text of lines.push(chunk)) {
         const line = JSON.parse(text) as ListedKey | StreamEnd
         if ('error' in line) throw errorOf(line.error)
         if ('key' in line) {

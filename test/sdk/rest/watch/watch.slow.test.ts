@@ -240,10 +240,11 @@ describe('a watch', () => {
   })
 
   it('yields a reset event and starts its initial snapshot again if the stream breaks during the snapshot', async () => {
-    await store.setMany(['a', 'b', 'c'].map((key) => [key, '1']))
-    servers[0]?.faults.push({ type: 'endWatch', after: 2 })
+    const fillsFrame = '1'.repeat(32 * 1024)
+    await store.setMany(Object.entries({ a: '1', b: fillsFrame, c: '1' }))
+    servers[0]?.faults.push({ type: 'endWatch', after: 1 })
     const watch = await new WatchReader({ snapshot: true }).caughtUp()
-    await watch.expectReceived('a=1', 'b=1', 'reset', 'a=1', 'b=1', 'c=1')
+    await watch.expectReceived('a=1', `b=${fillsFrame}`, 'reset', 'a=1', `b=${fillsFrame}`, 'c=1')
   })
 
   it('a watch ends when its token is revoked or its store is dropped', async () => {
