@@ -19,7 +19,7 @@ export const listedItemOverheadBytes = 150
  * The assumed size of an item in bytes, for the memory that is reserved before the first attempt to read a
  * page.
  */
-const assumedItemBytes = 1024
+export const assumedItemBytes = 1024
 
 /**
  * Reserves memory for one page of a listing, and reads that page. The page is the same as without a memory

@@ -69,7 +69,7 @@ export function rowFrameOf(
   return asBuffer(frame)
 }
 
-function keyPageOf(
+export function keyPageOf(
   items: readonly ItemOrMetadata[],
   listing: Listing,
   offsets: WallOffsets,

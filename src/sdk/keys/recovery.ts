@@ -71,12 +71,18 @@ export class RevisionGuard {
   readonly #backend: Backend
   readonly #store: string
   readonly #ownerName: string
+  /** The key that the writer writes, if it has only one. */
+  readonly #key: string | undefined
   /** The highest revision that the writer has seen, or -1 before its first success. */
   #highestSeenRevision = -1
 
-  constructor(backend: Backend, { store, owner }: { readonly store: string; readonly owner: string }) {
+  constructor(
+    backend: Backend,
+    { store, key, owner }: { readonly store: string; readonly key?: string; readonly owner: string },
+  ) {
     this.#backend = backend
     this.#store = store
+    this.#key = key
     this.#ownerName = owner
   }
 
@@ -87,7 +93,7 @@ export class RevisionGuard {
   /** Rejects with `condition-failed` if the cluster is behind the remembered revision. */
   async requireNotBehind(signal: AbortSignal): Promise<void> {
     const highestSeenRevision = this.#highestSeenRevision
-    const revision = await this.#backend.revision(this.#store, { signal })
+    const revision = await this.#backend.revision(this.#store, { signal, readableKey: this.#key })
     if (revision < highestSeenRevision) throw clusterBehindError(this.#ownerName, highestSeenRevision)
     this.recordRevision(revision)
   }

@@ -1,8 +1,11 @@
 // Estimates how much work a call causes on a node. The estimate decides which calls share a batch, and how
 // many are in flight.
 
+import type { PageQuery } from './backend.ts'
 import type { KeyBounds, Operation } from './operations.ts'
 import type { TransactionRequest } from './results.ts'
+
+export type LeaseOp = 'grantLease' | 'renewLease' | 'revokeLease'
 
 export type Work = {
   /**
@@ -13,8 +16,10 @@ export type Work = {
    * - `values`: a transaction that reads or compares values, which may have any size.
    * - `large`: too many operations or bytes to gain from a batch with unrelated calls.
    * - `renewal`: renews a lock, and must not wait for any other write of its client.
+   * - `page`: lists a few keys. Each key that its limit allows counts as an operation.
+   * - `grantLease`, `renewLease`, `revokeLease`: the calls of leases.
    */
-  readonly type: 'small' | 'range' | 'values' | 'large' | 'renewal'
+  readonly type: 'small' | 'range' | 'values' | 'large' | 'renewal' | 'page' | LeaseOp
   /** The number of operations and conditions. */
   readonly operations: number
   /** The estimated size of the call in a request. */
@@ -32,6 +37,26 @@ export function workOfOperation(operation: Operation): Work {
 
 export function workOfRenewal(operation: Operation): Work {
   return workOf('renewal', 1, bytesOf(operation))
+}
+
+export function workOfLease(op: LeaseOp): Work {
+  return workOf(op, 1, bytesOf({}))
+}
+
+/** A page with a higher limit may be large, and then gains nothing from a batch. */
+const maxKeysOfSharedPage = 100
+
+/** Returns undefined for a page that must be sent alone. */
+export function workOfPage({
+  prefix = '',
+  start = '',
+  end = '',
+  cursor = '',
+  limit,
+}: PageQuery): Work | undefined {
+  if (limit > maxKeysOfSharedPage) return undefined
+  const { type, bytes } = workOf('page', 1, bytesOf({ prefix: prefix + start + end + cursor }))
+  return type === 'page' ? { type, operations: limit, bytes } : undefined
 }
 
 export function workOfRangeDelete({ prefix, start, end }: KeyBounds): Work {

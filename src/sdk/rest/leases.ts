@@ -6,7 +6,9 @@ import { LeaseDetails, LeaseList } from '../../protocol/leases.ts'
 import type { LeaseBackend, RenewalOptions } from '../model/backend.ts'
 import { readInteger, readString } from '../model/fields.ts'
 import type { CallOptions } from '../model/types.ts'
+import { type LeaseOp, workOfLease } from '../model/work.ts'
 import type { ApiRequest } from '../transport/call.ts'
+import type { BatchItem } from '../transport/codec.ts'
 import { queryString } from '../transport/paths.ts'
 import { parseResponse, parseResponseAs } from '../transport/responses.ts'
 import type { HttpResponse } from '../transport/retry-rules.ts'
@@ -29,6 +31,7 @@ export class RestLeases {
       method: 'POST',
       path: '/v1/leases',
       ...jsonContent,
+      ...batchingOf({ op: 'grantLease', ttl }),
       effect: 'once',
       signal,
     })
@@ -42,6 +45,7 @@ export class RestLeases {
     const response = await this.#send({
       method: 'POST',
       path: `${leasePath(id)}/renew`,
+      ...batchingOf({ op: 'renewLease', lease: id }),
       effect: 'none',
       signal,
       hedgeMs,
@@ -53,7 +57,13 @@ export class RestLeases {
     id: string,
     { signal }: CallOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number }> {
-    const response = await this.#send({ method: 'DELETE', path: leasePath(id), effect: 'once', signal })
+    const response = await this.#send({
+      method: 'DELETE',
+      path: leasePath(id),
+      ...batchingOf({ op: 'revokeLease', lease: id }),
+      effect: 'once',
+      signal,
+    })
     return parseResponse(response, true, (body) => ({
       revision: readInteger(body, 'revision'),
       deleted: readInteger(body, 'deleted'),
@@ -79,6 +89,11 @@ export class RestLeases {
     } while (cursor !== undefined)
     return leases
   }
+}
+
+/** Lets a call share a request. Otherwise a client would need a connection for each of its leases. */
+function batchingOf(batchItem: BatchItem & { readonly op: LeaseOp }) {
+  return { batchItem, work: workOfLease(batchItem.op) }
 }
 
 /**

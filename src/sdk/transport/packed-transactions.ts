@@ -1,8 +1,6 @@
 // Sends the consecutive sets and deletes of a transaction packed (`protocol/packed-writes.ts`), and falls back to
-// plain operations for older nodes.
-//
-// Such a node refuses the whole request because of its field `packed`, before anything takes effect. Packed and
-// plain writes are the same request to a node, so a retry may switch between them under one id.
+// plain operations for older nodes (`older-nodes.ts`). Packed and plain writes are the same request to a node, so a
+// retry may switch between them under one id.
 
 import { maxPackedKeyBytes, readPackedWrites } from '../../protocol/packed-writes.ts'
 import { operationLimits } from '../../protocol/rest.ts'
@@ -10,17 +8,12 @@ import { type ResponseFields, readObjectList, requireFields } from '../model/fie
 import type { DeleteOperation, Operation, SetOperation } from '../model/operations.ts'
 import type { TransactionRequest } from '../model/results.ts'
 import type { Bytes } from '../model/types.ts'
-import type { SendRequest } from './batcher.ts'
 import { PackedWrites, pack, packTransactionBody, unpack } from './codec.ts'
-import { readNodeError } from './retry-rules.ts'
 
 type Write = SetOperation | DeleteOperation
 
 /** Fewer writes gain nothing by packing. */
 const minRunLength = 4
-
-/** After a node has refused packed writes, its endpoint gets plain ones for this long. It may be upgraded by then. */
-const plainPeriodMs = 60_000
 
 /**
  * Encodes a transaction. `estimatedBytes` is the initial size of the buffer. `buildPlainBody` is set if the body
@@ -95,21 +88,6 @@ function isPackable(operation: Operation): operation is Write {
   const { op, key } = operation as Write
   for (const name in operation) if (!packableFields[op].has(name)) return false
   return typeof key === 'string' && 3 * key.length <= maxPackedKeyBytes
-}
-
-/** Wraps `send`, so that it repeats a request with plain operations if the node does not know packed writes. */
-export function withFallbackForOlderNodes(send: SendRequest): SendRequest {
-  const plainUntilByEndpoint = new Map<string, number>()
-  const sendPackedOrPlain: SendRequest = async (endpoint, request, options) => {
-    if (performance.now() >= (plainUntilByEndpoint.get(endpoint) ?? 0)) {
-      const response = await send(endpoint, request, options)
-      if (response.status !== 400 || readNodeError(response)?.field !== 'packed') return response
-      plainUntilByEndpoint.set(endpoint, performance.now() + plainPeriodMs)
-    }
-    return send(endpoint, { ...request, body: request.buildPlainBody?.() }, options)
-  }
-  return (endpoint, request, options) =>
-    (request.buildPlainBody ? sendPackedOrPlain : send)(endpoint, request, options)
 }
 
 /** Returns a transaction with plain operations. */

@@ -11,7 +11,7 @@ export type HttpRequest = {
   readonly path: string
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: Uint8Array<ArrayBuffer> | string | undefined
-  /** Set if the body has packed writes, which older nodes refuse (`packed-transactions.ts`). */
+  /** Set if the body has packed writes, which older nodes refuse (`older-nodes.ts`). */
   readonly buildPlainBody?: (() => Uint8Array<ArrayBuffer>) | undefined
   /**
    * If set, the body of a 2xx response is not buffered. The caller reads it from `stream`, even after the

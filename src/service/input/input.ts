@@ -69,8 +69,13 @@ export class InputReader {
   }
 
   utf8(name: string): Uint8Array {
+    return Buffer.from(this.text(name))
+  }
+
+  /** Reads a string that UTF-8 can represent. */
+  text(name: string): string {
     const text = this.string(name)
-    if (text.isWellFormed()) return Buffer.from(text)
+    if (text.isWellFormed()) return text
     throw name === 'key' ? malformedKey() : invalid(name, `${name} must be well-formed Unicode`)
   }
 

@@ -24,7 +24,17 @@ export function keysNamedBy(part: Command | Operation | TransactionCondition | D
   return [{ from, to: `${from}\0` }]
 }
 
-function keysOfRange({ store, prefix, start, end }: Omit<DeletedRange, 'type'>): NamedKeys {
+export function keysOfRange({
+  store,
+  prefix,
+  start,
+  end,
+}: {
+  readonly store: string
+  readonly prefix: Uint8Array
+  readonly start?: Uint8Array | undefined
+  readonly end?: Uint8Array | undefined
+}): NamedKeys {
   let from = storeKeyOf(store, prefix)
   // Keys are compared as Latin-1 strings, so the character U+0100 sorts after every key that has the prefix.
   let to = `${from}\u0100`

@@ -8,6 +8,8 @@ import { describeAccess } from './access.ts'
 import { describeAdministration } from './admin.ts'
 import { describeBatch } from './batch.ts'
 import { describeBatchItems } from './batch-items.ts'
+import { describeBatchLeases } from './batch-leases.ts'
+import { describeBatchPages } from './batch-pages.ts'
 import { describeCluster } from './cluster.ts'
 import { describeKeys } from './keys.ts'
 import { describeLeases } from './leases.ts'
@@ -81,6 +83,8 @@ export function describeRest(
     describeTransactions(fixture)
     describePackedWrites(fixture)
     describeLeases(fixture)
+    describeBatchPages(fixture)
+    describeBatchLeases(fixture)
     describeRetries(fixture)
     describeAccess(fixture)
     describeCluster(fixture)
