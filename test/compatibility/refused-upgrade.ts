@@ -12,13 +12,15 @@ import { expectUpgraded, pace, settings } from './replicas.ts'
 type Refusal = {
   /** The release that creates the cluster. */
   readonly first: Executable
+  /** Whether that release has a command version that no hold can keep. */
+  readonly hasOldFormats: boolean
   /** A later release that takes the cluster over with `--hold-upgrade`. */
   readonly held?: Executable | undefined
   /** The release to go through, node by node. Without it, all nodes are stopped. */
   readonly through?: Executable | undefined
 }
 
-export async function expectRefusedUpgrade({ first, held, through }: Refusal): Promise<void> {
+export async function expectRefusedUpgrade({ first, hasOldFormats, held, through }: Refusal): Promise<void> {
   await using cluster = await createProcessCluster({ settings })
   const old = held ?? first
   const oldFlags = held ? ['--hold-upgrade'] : []
@@ -30,9 +32,9 @@ export async function expectRefusedUpgrade({ first, held, through }: Refusal): P
 
   await cluster.stop('n1')
   cluster.useExecutable('n1')
-  await expectRefusedHold(cluster)
+  if (hasOldFormats) await expectRefusedHold(cluster)
   cluster.start('n1')
-  const steps = /stop all nodes.*0\.7\.7/
+  const steps = /stop all nodes.*0\.8\.0/
   const refusal = async () => {
     const response = await cluster.fetch('n1', '/readyz')
     const { detail } = (await response.json()) as { detail: string }
@@ -61,7 +63,7 @@ async function expectRefusedHold(cluster: ProcessCluster): Promise<void> {
   cluster.start('n1', '--hold-upgrade')
   await eventually('n1 to end', () => cluster.state('n1') === 'down', seconds)
   expect(cluster.process('n1').exitCode).toBe(1)
-  const [refusal] = /--hold-upgrade cannot keep .*0\.7\.7.*without the hold/.exec(cluster.output('n1')) ?? []
+  const [refusal] = /--hold-upgrade cannot keep .*0\.8\.0.*without the hold/.exec(cluster.output('n1')) ?? []
   expect(refusal, cluster.output('n1')).toBeDefined()
   report(`n1 ends: ${refusal}`)
 }

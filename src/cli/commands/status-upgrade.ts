@@ -8,10 +8,6 @@ import { commandVersion as latestCommandVersion, previousCommandVersion } from '
 
 /** The latest release with each command version, because an operator most likely comes from that one. */
 const releaseByCommandVersion: Readonly<Record<number, string>> = {
-  7: '0.2.0',
-  8: '0.3.0',
-  9: '0.4.0',
-  10: '0.5.0',
   11: '0.8.0',
   12: '0.9.0',
 }

@@ -1,41 +1,28 @@
 // Keeps a rolling restart from mixing versions that cannot share a cluster (`node/members/old-members.ts`).
-//
-// Nodes after 0.7.7 ignore nodes before 0.6.0, and hold only the command version before their own. The releases
-// in between run beside both. A cluster that does not serve is started all together, so it may skip them.
+// A cluster that does not serve is started all together, so it may come from any release.
 
-import { isOlderRelease } from '../../runtime/version.ts'
+import { isOlderRelease, oldestPeerRelease } from '../../runtime/version.ts'
 import { previousCommandVersion } from '../../store/model/features.ts'
 import { shouldHold } from './changes.ts'
 import { servingCluster } from './health.ts'
 import { type Situation, versionOf } from './situation.ts'
 
-const throughStep = "first run trivet deploy --package with 0.7.7's file"
-
-const upgradeSteps = `${throughStep}, and again with --finish; or, with no way back, run "systemctl stop trivet" on all machines, and then trivet deploy --finish`
+const finishFirst = `first finish an upgrade to ${oldestPeerRelease} with the trivet command of that version; or, with no way back,`
 
 /** Says why the release cannot be rolled out to the serving cluster, and what to do. */
 export function skippedRelease(situation: Situation): string | undefined {
   const { version } = situation.release
   const cluster = servingCluster(situation.survey)
-  const era = eraOf(version)
-  if (cluster === undefined || era === 'between') return undefined
-  const hasOldFormats = era === 'new' && usesOldFormats(situation)
-  // Once the leader has such a release, the other members can only follow.
-  const running = cluster.members.find(({ id }) => id === cluster.leader)?.version
-  if (eraOf(running) === era) {
-    if (!hasOldFormats || !shouldHold(situation)) return undefined
-    const finishFirst =
-      running === version
-        ? ''
-        : `first run trivet deploy --finish --package with ${running}'s file; or, with no way back, `
-    return `Trivet ${version} cannot hold the cluster's old formats: ${finishFirst}run trivet deploy --finish.`
-  }
-  const other = cluster.members.find((member) => ![era, 'between'].includes(eraOf(member.version)))
-  if (other !== undefined)
-    return `${other.id} runs Trivet ${other.version}, which cannot share a cluster with ${version}: ${era === 'new' ? upgradeSteps : throughStep}.`
-  return hasOldFormats
-    ? `The cluster's formats are too old for Trivet ${version}: ${upgradeSteps}.`
-    : undefined
+  if (cluster === undefined) return undefined
+  if (isTooOld(version))
+    return `This command deploys only ${oldestPeerRelease} or later: use the trivet command of ${version}.`
+  // Once the leader has this release, the other members can only follow.
+  const hasBegun = cluster.members.find(({ id }) => id === cluster.leader)?.version === version
+  const old = hasBegun ? undefined : cluster.members.find((member) => isTooOld(member.version))
+  if (old !== undefined)
+    return `${old.id} runs Trivet ${old.version}, which is too old for a rolling upgrade to ${version}: ${finishFirst} run "systemctl stop trivet" on all machines, and then trivet deploy --finish.`
+  if (!usesOldFormats(situation) || !shouldHold(situation)) return undefined
+  return `Trivet ${version} cannot hold the cluster's old formats: ${hasBegun ? '' : `${finishFirst} `}run trivet deploy --finish.`
 }
 
 /**
@@ -44,7 +31,6 @@ export function skippedRelease(situation: Situation): string | undefined {
  */
 export function mayFinishAtOnce(situation: Situation): boolean {
   const { machines, release, survey } = situation
-  if (eraOf(release.version) !== 'new') return false
   if (servingCluster(survey) !== undefined) return usesOldFormats(situation)
   return machines.every(
     (machine) =>
@@ -53,9 +39,8 @@ export function mayFinishAtOnce(situation: Situation): boolean {
 }
 
 /** An unknown version is no reason to refuse, because the nodes check each other too. */
-function eraOf(version: string | undefined): 'old' | 'between' | 'new' {
-  if (version === undefined) return 'between'
-  return isOlderRelease(version, '0.6.0') ? 'old' : isOlderRelease('0.7.7', version) ? 'new' : 'between'
+function isTooOld(version: string | undefined): boolean {
+  return version !== undefined && isOlderRelease(version, oldestPeerRelease)
 }
 
 /** The release may be an earlier one than this command, and then holds an earlier command version. */

@@ -104,14 +104,12 @@ export class LinkMeter {
   sample(peers: readonly MemberId[]): void {
     for (const peer of this.#links.keys()) if (!peers.includes(peer)) this.#links.delete(peer)
     for (const [peer, link] of this.#links) {
-      // Send no probe to a node of an earlier version, because it would end the stream.
-      const answersProbes = this.#options.status(peer)?.links !== undefined
       const [oldestProbe] = link.probes
       const running = oldestProbe === undefined ? noWait : this.#waitOf(link, oldestProbe)
       const sample = link.answered !== undefined && link.answered.ms >= running.ms ? link.answered : running
       link.samples = [...link.samples, sample].slice(-samplesForSustainedSlowness.kept)
       link.answered = undefined
-      if (answersProbes && (link.hasNewTraffic || sample.ms >= slowRoundTripMs)) this.#sendProbe(peer, link)
+      if (link.hasNewTraffic || sample.ms >= slowRoundTripMs) this.#sendProbe(peer, link)
     }
   }
 

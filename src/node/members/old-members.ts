@@ -5,21 +5,12 @@
 // the others serve on, and that node can go back if it has kept its log.
 
 import type { Alarm } from '../../protocol/alarms.ts'
-import type { Raft } from '../../raft/raft.ts'
 import type { Member, MemberId } from '../../raft/types.ts'
-import { isOlderRelease } from '../../runtime/version.ts'
-import { previousCommandVersion, supports } from '../../store/model/features.ts'
+import { isOlderRelease, oldestPeerRelease } from '../../runtime/version.ts'
+import { supports } from '../../store/model/features.ts'
 import type { NodeContext } from '../context.ts'
 import { ignoredMemberAlarm } from '../diagnosis/too-old.ts'
 import type { StatusMessage } from '../transport.ts'
-
-/**
- * The oldest release whose nodes may run beside this one. In a cluster below the previous command version,
- * earlier leaders may name no logs, and then this node could take no writes.
- */
-const oldestPeerRelease = { inOldCluster: '0.8.0', otherwise: '0.6.0' } as const
-
-type Replica = { readonly commandVersion: number; readonly raft: Pick<Raft, 'log'> }
 
 type OldMembersOptions = Pick<NodeContext, 'self' | 'name'> & {
   /** The member as the newest configuration records it. */
@@ -28,7 +19,7 @@ type OldMembersOptions = Pick<NodeContext, 'self' | 'name'> & {
 
 export class OldMembers {
   readonly #options: OldMembersOptions
-  /** For each connected peer that has sent a status, why it is too old; false if it is not. */
+  /** For each connected peer that has sent a status, its release if that is too old; otherwise false. */
   readonly #verdicts = new Map<MemberId, string | false>()
 
   constructor(options: OldMembersOptions) {
@@ -38,8 +29,8 @@ export class OldMembers {
   /** A removed member raises no alarm. It is never told of its removal, so it may stay connected. */
   get alarms(): readonly Alarm[] {
     const { member, name } = this.#options
-    return [...this.#verdicts].flatMap(([peer, why]) =>
-      why === false || member(peer) === undefined ? [] : [ignoredMemberAlarm(name(peer), why)],
+    return [...this.#verdicts].flatMap(([peer, release]) =>
+      release === false || member(peer) === undefined ? [] : [ignoredMemberAlarm(name(peer), release)],
     )
   }
 
@@ -62,14 +53,8 @@ export class OldMembers {
     return this.#verdicts.has(peer) ? 'running' : 'silent'
   }
 
-  onStatus(peer: MemberId, { version, configurationIndex }: StatusMessage, replica: Replica): void {
-    const { commandVersion } = replica
-    // A node that lacks a configuration may not know the version in use, and must be able to catch up.
-    const isBehind = replica.raft.log.configuration.index < configurationIndex
-    const isOldCluster = commandVersion < previousCommandVersion && !isBehind
-    const oldestRelease = isOldCluster ? oldestPeerRelease.inOldCluster : oldestPeerRelease.otherwise
-    const why = `runs ${version} at command version ${commandVersion}`
-    this.#verdicts.set(peer, isOlderRelease(version, oldestRelease) && why)
+  onStatus(peer: MemberId, { version }: StatusMessage): void {
+    this.#verdicts.set(peer, isOlderRelease(version, oldestPeerRelease) && version)
   }
 
   onDisconnected(peer: MemberId): void {

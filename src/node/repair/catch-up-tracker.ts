@@ -52,11 +52,6 @@ export class CatchUpTracker {
     }
   }
 
-  /** Members up to 0.7.1 report no snapshot in their status, so only the sender sees their progress. */
-  onChunkSent(peer: MemberId, index: number): void {
-    this.#catchUps.set(peer, { index, progressAt: this.#clock.monotonic(), needsSnapshot: true })
-  }
-
   /**
    * Returns the indexes after which the log must be kept for these members, and forgets the catch-ups that
    * have ended.

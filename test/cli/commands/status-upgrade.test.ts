@@ -8,7 +8,7 @@ import type { UpgradeDescription } from '../../../src/protocol/upgrade.ts'
 const ofOlderNode: ClusterDescription = { cluster: 'dev', id: 'c', term: 1, revision: 1, members: [] }
 
 function view(upgrade: Partial<UpgradeDescription>): ClusterDescription {
-  const open = { commandVersion: 9, wayBack: 'open', holders: [], withSetting: [], newKeys: [] } as const
+  const open = { commandVersion: 11, wayBack: 'open', holders: [], withSetting: [], newKeys: [] } as const
   return { ...ofOlderNode, upgrade: { ...open, ...upgrade } }
 }
 
@@ -21,7 +21,7 @@ it('trivet status names the members that delay finalizing an upgrade, even if on
     newKeys: [{ id: 'n2', keys: ['limits.atomicKeys'] }],
   })
   const text = upgradeNotes(ofOlderNode, [ofOlderNode, held]).join('\n')
-  for (const fact of [/0\.4\.0 is open/, /n1 .*--hold-upgrade/, /r1 is down/, /n2 .*limits\.atomicKeys/])
+  for (const fact of [/0\.8\.0 is open/, /n1 .*--hold-upgrade/, /r1 is down/, /n2 .*limits\.atomicKeys/])
     expect(text).toMatch(fact)
 })
 
@@ -35,8 +35,8 @@ it('while trivet status reports problems, it omits its "no downgrade possible" n
 
 it('trivet status prints no "no downgrade possible" note for a cluster that was never upgraded, unless a member runs with --hold-upgrade', () => {
   const notes = (upgrade: Partial<UpgradeDescription>): string[] =>
-    upgradeNotes(view({ commandVersion: 10, wayBack: 'closed', ...upgrade }), [])
-  expect(notes({}).join()).toContain('0.4.0 is closed')
+    upgradeNotes(view({ commandVersion: 12, wayBack: 'closed', ...upgrade }), [])
+  expect(notes({}).join()).toContain('0.8.0 is closed')
   expect(notes({ neverUpgraded: true })).toEqual([])
   expect(notes({ neverUpgraded: true, withSetting: ['n1'] }).join()).toContain('does not reopen')
 })
@@ -44,7 +44,7 @@ it('trivet status prints no "no downgrade possible" note for a cluster that was 
 it.each(['closing', 'closed'] as const)(
   'trivet status does not say that a downgrade is possible if any node reports the upgrade as final or being finalized: %s',
   (wayBack) => {
-    const later = view({ wayBack, commandVersion: wayBack === 'closed' ? 10 : 9 })
+    const later = view({ wayBack, commandVersion: wayBack === 'closed' ? 12 : 11 })
     expect(upgradeNotes(view({}), [later]).join('\n')).not.toContain('is open')
     expect(upgradeNotes(view({}), [{ ...later, id: 'another' }]).join('\n')).toContain('is open')
   },

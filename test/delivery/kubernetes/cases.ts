@@ -52,10 +52,10 @@ export const releasesOfCase: Partial<Record<CaseName, readonly Release[]>> = {
   upgrade: [releases['0.8.0']],
   rollback: [releases['0.8.0']],
   failure: [releases['0.8.0']],
-  'too-old': [releases['0.5.0'], releases['0.7.7']],
-  'too-old-kustomize': [releases['0.5.0']],
+  'too-old': [releases['0.7.7'], releases['0.8.0']],
+  'too-old-kustomize': [releases['0.7.7']],
   loss: [releases['0.8.0']],
-  rotation: [releases['0.7.7']],
+  rotation: [releases['0.8.0']],
   aliases: [releases['0.3.0']],
 }
 

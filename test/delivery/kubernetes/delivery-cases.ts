@@ -53,11 +53,11 @@ export async function rendered(trivet: Installation): Promise<void> {
 }
 
 /**
- * Rotates a token on three 0.7.7 nodes under load. The upgrades to the current chart must keep the leaked
+ * Rotates a token on three 0.8.0 nodes under load. The upgrades to the current chart must keep the leaked
  * secret invalid.
  */
 export async function rotation(trivet: Installation): Promise<void> {
-  await trivet.installRelease(releases['0.7.7'], 'backup.enabled=true')
+  await trivet.installRelease(releases['0.8.0'], 'backup.enabled=true')
   const load = await trivet.startLoad()
   const leaked = await trivet.secret('backup')
   assert.equal(await trivet.statusOf(leaked), 200)

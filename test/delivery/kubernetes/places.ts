@@ -33,10 +33,9 @@ export type Release = {
   readonly chart: string
 }
 
-/** The releases from which the test cases upgrade. 0.3.0 has the first chart, and 0.5.0 is the last that is refused. */
+/** The releases from which the test cases upgrade. 0.3.0 has the first chart, and 0.7.7 is the last that is refused. */
 export const releases = {
   '0.3.0': release('0.3.0'),
-  '0.5.0': release('0.5.0'),
   '0.7.7': release('0.7.7'),
   '0.8.0': release('0.8.0'),
 } as const

@@ -13,8 +13,7 @@ import { type Installation, withoutTls } from './installation.ts'
 import { chart, releases, root } from './places.ts'
 
 const previous = releases['0.8.0']
-const throughRelease = releases['0.7.7']
-const tooOldRelease = releases['0.5.0']
+const tooOldRelease = releases['0.7.7']
 
 const voters = ['trivet-0', 'trivet-1', 'trivet-2']
 
@@ -103,17 +102,17 @@ export async function failure(trivet: Installation): Promise<void> {
   await load.finish()
 }
 
-/** Helm refuses an upgrade from 0.5.0, and the way through 0.7.7 needs no outage. */
+/** Helm refuses an upgrade from 0.7.7, and the way through 0.8.0 needs no outage. */
 export async function tooOld(trivet: Installation): Promise<void> {
   await trivet.installRelease(tooOldRelease)
   const load = await trivet.startLoad()
   const before = await trivet.processes()
   const refusal = await trivet.upgrade('holdUpgrade=true', withoutTls).catch(String)
   say(String(refusal))
-  assert.match(String(refusal), /run trivet:0\.5\.0, .* first finish an upgrade to image\.tag=0\.7\.7/)
+  assert.match(String(refusal), /run trivet:0\.7\.7, .* first finish an upgrade to image\.tag=0\.8\.0/)
   assert.deepEqual(await trivet.restartedSince(before), [])
 
-  await trivet.upgrade(`image.tag=${throughRelease.tag}`, withoutTls)
+  await trivet.upgrade(`image.tag=${previous.tag}`, withoutTls)
   await expectStatus(trivet, original)
   await trivet.upgrade('image.tag=')
   await trivet.expectMembers(3)
@@ -122,7 +121,7 @@ export async function tooOld(trivet: Installation): Promise<void> {
 }
 
 /**
- * Nothing can refuse manifests that are only applied. So the rollout from 0.5.0 stalls at its first pod, which
+ * Nothing can refuse manifests that are only applied. So the rollout from 0.7.7 stalls at its first pod, which
  * names the step, while the other pods serve.
  */
 export async function tooOldKustomize(trivet: Installation): Promise<void> {
@@ -132,7 +131,7 @@ export async function tooOldKustomize(trivet: Installation): Promise<void> {
   const load = await trivet.startLoad()
   const before = await trivet.processes()
   await applyKustomization(trivet, root, acceptPlainHttp)
-  say(await trivet.logged('trivet-2', /[^"]*0\.5\.0[^"]*stop all nodes[^"]*/))
+  say(await trivet.logged('trivet-2', /[^"]*0\.7\.7[^"]*stop all nodes[^"]*/))
   await load.progress(100)
   assert.deepEqual(await trivet.restartedSince(before), ['trivet-2'])
   await load.stopWithoutErrors()

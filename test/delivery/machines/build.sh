@@ -54,7 +54,7 @@ pack new "$CLONE"
 archive new
 archive arm64 --arch arm64
 
-for version in 0.4.0 0.5.0 0.6.0 0.7.0 0.7.1 0.7.2 0.7.3 0.7.4 0.7.5 0.7.6 0.7.7 0.8.0; do
+for version in 0.4.0 0.6.0 0.7.5 0.8.0; do
   [ ! -e "$srv/$version.tar.gz" ] || continue
   commit=$(cd "$CLONE" && node -p "require('./test/compatibility/versions.ts').commitOf('$version')")
   rm -rf source && mkdir source && git -C "$CLONE" archive "$commit" | tar -x -C source

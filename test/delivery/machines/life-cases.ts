@@ -1,7 +1,7 @@
 // The life of a cluster: its first day, changes, upgrades and its end.
 
 import assert from 'node:assert/strict'
-import { isOlderRelease } from '../../../src/runtime/version.ts'
+import { lastRelease } from '../../compatibility/versions.ts'
 import {
   besideWriter,
   deploy,
@@ -97,37 +97,38 @@ async function changes(): Promise<void> {
   })
 }
 
-/** Takes over a cluster that the `install.sh` of 0.6.0 has set up. */
+/** Takes over a cluster that the `install.sh` of 0.8.0 has set up. */
 async function takeOver(): Promise<void> {
-  await installRelease('0.6.0')
+  await installRelease('0.8.0')
   await run('rm -r cluster/n? tls')
-  const back = 'trivet deploy --package /srv/0.6.0.tgz'
+  const back = 'trivet deploy --package /srv/0.8.0.tgz'
   await besideWriter(async () => {
     await run(`${deploy} n1=root@10.0.0.1 n2=root@10.0.0.2 n3=root@10.0.0.3`, healthy)
     await run('trivet status', /way back to 0.8.0 is open/)
     await run(back, /restart n\d.*Upgrades are held/s)
-    await fails('machine on 1 trivet deploy', /unknown command/)
+    await run('machine on 1 trivet deploy --help', /--install-only/)
     await run(deploy, /restart n\d.*Upgrades are held/s)
     await follow('upgrading', 'Finish an upgrade')
     assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
-    await fails(back, /way back to 0.6.0 is closed/)
+    await fails(back, /way back to 0.8.0 is closed/)
   })
 }
 
 async function expectTooOld(version: string): Promise<void> {
   await installRelease(version)
-  const refusal = new RegExp(`runs Trivet ${version}.* 0\\.7\\.7.*--finish.*systemctl stop trivet.*--finish`)
+  const refusal = new RegExp(`runs Trivet ${version}.* 0\\.8\\.0.*systemctl stop trivet.*--finish`)
   await withoutRestart(() => fails(deploy, refusal))
 }
 
 /** Follows the first step that the refusal names. */
 async function tooOld(): Promise<void> {
-  await expectTooOld('0.5.0')
+  await expectTooOld('0.6.0')
+  const throughStep = '/srv/0.8.0/bin/trivet deploy --package /srv/0.8.0.tar.gz'
   await besideWriter(async () => {
-    await run('trivet deploy --package /srv/0.7.7.tar.gz', healthy)
-    await run('trivet deploy --package /srv/0.7.7.tar.gz --finish', healthy)
+    await run(throughStep, healthy)
+    await run(`${throughStep} --finish`, healthy)
     await run(deploy, healthy)
-    await fails('trivet deploy --package /srv/0.5.0.tgz', /way back to 0.5.0 is closed/)
+    await fails('trivet deploy --package /srv/0.6.0.tgz', /only 0.8.0 or later/)
   })
 }
 
@@ -143,25 +144,22 @@ async function tooOldStopped(): Promise<void> {
   await checkWrites()
 }
 
-/** Upgrades a cluster that the `trivet deploy` of that release has set up, with its daily backup. */
-async function upgradeDeployed(version: string): Promise<void> {
-  const oldDeploy = `/srv/${version}/bin/trivet deploy --package /srv/${version}.tar.gz`
+/** Upgrades a cluster that the `trivet deploy` of the last release has set up, with its daily backup. */
+async function upgradeDeployed(): Promise<void> {
+  const oldDeploy = `/srv/${lastRelease}/bin/trivet deploy --package /srv/${lastRelease}.tar.gz`
   await run(`machine cloud 1 2 3
-    /srv/${version}/bin/trivet init ${threeNodes.replaceAll('=', '=admin@')} --tls > /dev/null
+    /srv/${lastRelease}/bin/trivet init ${threeNodes.replaceAll('=', '=admin@')} --tls > /dev/null
     echo 'threads: 2' >> cluster/cluster.yml
     ${oldDeploy} --backup n1`)
   const backUp = 'machine on 1 systemctl start trivet-backup'
   const compareUnit = `machine on 1 cat /etc/systemd/system/trivet-backup.service | grep -v '^# Sent by' |
     diff -q - ~/trivet/deploy/trivet-backup.service`
-  const hasOlderUnit = isOlderRelease(version, '0.8.0')
-  await (hasOlderUnit ? fails(compareUnit, /differ/) : run(compareUnit))
   await besideWriter(async () => {
-    const output = await follow(
+    await follow(
       'upgrading',
       'Upgrade with systemd',
       /Trivet [\d.]+-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
-    if (hasOlderUnit) assert.match(output, /update the daily backup on n1/)
     await run(`${backUp} && machine on 1 systemctl show trivet-backup -P StandardInput`, /^data/)
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
@@ -211,16 +209,8 @@ export const lifeCases = {
   changes,
   'too-old': tooOld,
   'too-old-stopped': tooOldStopped,
-  'from-0.6.0': takeOver,
-  'from-0.7.0': () => upgradeDeployed('0.7.0'),
-  'from-0.7.1': () => upgradeDeployed('0.7.1'),
-  'from-0.7.2': () => upgradeDeployed('0.7.2'),
-  'from-0.7.3': () => upgradeDeployed('0.7.3'),
-  'from-0.7.4': () => upgradeDeployed('0.7.4'),
-  'from-0.7.5': () => upgradeDeployed('0.7.5'),
-  'from-0.7.6': () => upgradeDeployed('0.7.6'),
-  'from-0.7.7': () => upgradeDeployed('0.7.7'),
-  'from-0.8.0': () => upgradeDeployed('0.8.0'),
+  'from-install-script': takeOver,
+  'from-0.8.0': upgradeDeployed,
   'by-hand': byHand,
   arm64,
 }

@@ -59,8 +59,8 @@ it.each<[string, Partial<LogAndDisk>, string[]?]>([
   ['already lacks a needed entry', { baseIndex: 3 }],
   ['serves a removed member', {}, []],
 ])('gives up a log that %s', (_, log, members = ['b']) => {
-  const { tracker, kept } = track()
-  tracker.onChunkSent('b', 2)
+  const { kept, report } = track()
+  report(0, {})
   expect(kept({ freeBytes: 18 * GiB })).toEqual([2])
   expect(kept(log, members)).toEqual([])
 })

@@ -6,10 +6,10 @@ import type { StatusMessage } from '../../../src/node/transport.ts'
 import { commandVersion, previousCommandVersion } from '../../../src/store/model/features.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { copyAtRestart, empty, makeLeader, soon, startNodes, startScheduleCluster, write } from './steps.ts'
+import { empty, makeLeader, soon, startNodes, startScheduleCluster, write } from './steps.ts'
 
 const settleMs = 6000
-const steps = 'stop all nodes and start them with this version, or first finish an upgrade to 0.7.7'
+const steps = 'stop all nodes and start them with this version, or first finish an upgrade to 0.8.0'
 
 /** Changes the statuses that these nodes send to the others. Returns the types of what the others send them. */
 function disguise(cluster: SimulatedCluster, ids: readonly string[], changes: Partial<StatusMessage>) {
@@ -32,12 +32,11 @@ function disguise(cluster: SimulatedCluster, ids: readonly string[], changes: Pa
 const findingsAt = (cluster: SimulatedCluster, id: string) => cluster.node(id).cluster().findings ?? []
 
 it.each([
-  ['0.5.0', previousCommandVersion],
-  ['0.7.7', previousCommandVersion - 1],
+  ['0.7.7', previousCommandVersion],
+  ['0.5.0', previousCommandVersion - 1],
 ])('a node among members of %s at command version %i names the upgrade, and no recovery', (version, inUse) =>
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ commandVersion: inUse })
-    const why = `runs ${version} at command version ${inUse}`
     await cluster.crash('n1')
     disguise(cluster, ['n2', 'n3'], { version })
     await cluster.start('n1')
@@ -46,7 +45,9 @@ it.each([
       findingsAt(cluster, 'n1')
         .map(({ problem, summary }) => `${problem} ${summary}`)
         .sort(),
-    ).toEqual(['n2', 'n3'].map((id) => `wrong-version n1: it ignores ${id}, which ${why}: ${steps}.`))
+    ).toEqual(
+      ['n2', 'n3'].map((id) => `wrong-version n1: it ignores ${id}, which runs ${version}: ${steps}.`),
+    )
     await write(cluster, 'n2', 'key')
     disguise(cluster, [], {})
     await cluster.ready()
@@ -54,7 +55,7 @@ it.each([
   })(),
 )
 
-it.each([{ version: '0.6.0' }, { version: '0.10.0' }] as const)(
+it.each([{ version: '0.8.0' }, { version: '0.10.0' }] as const)(
   'a cluster at the previous command version accepts a member with the status %j',
   (changes) =>
     inVirtualTime(async () => {
@@ -64,21 +65,6 @@ it.each([{ version: '0.6.0' }, { version: '0.10.0' }] as const)(
       await cluster.set('n3', 'key', 'v')
       expect(findingsAt(cluster, 'n1')).toEqual([])
     })(),
-)
-
-it(
-  'a node that has missed the end of an upgrade catches up from members of 0.7.7',
-  inVirtualTime(async () => {
-    await using cluster = await startScheduleCluster({ commandVersion: 8 })
-    const putBack = await copyAtRestart(cluster, 'n1')
-    cluster.network.change({ commandVersion: undefined })
-    await delay(settleMs)
-    await putBack()
-    disguise(cluster, ['n2', 'n3'], { version: '0.7.7' })
-    await cluster.start('n1')
-    await write(cluster, 'n1', 'key')
-    expect(cluster.node('n1').commandVersion).toBe(commandVersion)
-  }),
 )
 
 it(
@@ -117,7 +103,7 @@ it(
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n2')
     await cluster.crash('n1')
-    disguise(cluster, ['n2', 'n3'], { version: '0.5.0' })
+    disguise(cluster, ['n2', 'n3'], { version: '0.7.7' })
     await cluster.start('n1')
     await delay(settleMs)
     expect(cluster.node('n1').leader).toBeUndefined()
@@ -140,7 +126,7 @@ it(
     }
     await write(cluster, 'n1', 'key')
     expect(await askForSnapshot()).toMatchObject({ type: 'snapshot' })
-    disguise(cluster, ['n3'], { version: '0.5.0' })
+    disguise(cluster, ['n3'], { version: '0.7.7' })
     await delay(settleMs)
     expect(await askForSnapshot()).toMatchObject({ type: 'refused' })
   }),
@@ -154,7 +140,7 @@ it(
     await cluster.node('n1').addMember({ ...cluster.address('n4'), readOnly: true }, soon())
     await cluster.start('n4')
     await write(cluster, 'n4', 'key')
-    disguise(cluster, ['n4'], { version: '0.5.0' })
+    disguise(cluster, ['n4'], { version: '0.7.7' })
     await delay(settleMs)
     expect(findingsAt(cluster, 'n1').map(({ summary }) => summary)).toContainEqual(
       expect.stringContaining('n1: it ignores n4'),
@@ -167,7 +153,7 @@ it(
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')
-    disguise(cluster, ['n3'], { version: '0.5.0' })
+    disguise(cluster, ['n3'], { version: '0.7.7' })
     await delay(settleMs)
     expect(findingsAt(cluster, 'n1')).not.toEqual([])
     await cluster.node('n1').removeMember('n3', soon())
@@ -199,7 +185,7 @@ it(
     cluster.network.change({ commandVersion: undefined })
     cluster.holdUpgrade('n1')
     await expect(cluster.start('n1')).rejects.toThrow(
-      /^--hold-upgrade cannot keep command version 10: .*0\.7\.7.*0\.8\.0/,
+      /^--hold-upgrade cannot keep command version 10: .*0\.8\.0/,
     )
     cluster.holdUpgrade('n1', false)
     await startNodes(cluster, ...cluster.ids)

@@ -90,23 +90,6 @@ it("keeps the new secret of the caller's own token on the error, and out of logs
   expect(inspect(error) + JSON.stringify(error)).not.toContain(error.secret)
 })
 
-it('lets an earlier node make the secret, and then does not retry a rotation whose response is lost', async () => {
-  await client.mintToken({ name: 'old', stores: ['default'] })
-  await using old = connect({
-    endpoints: [server.url],
-    token: 'secret',
-    fetch: async (url, request) =>
-      String(request?.body).includes('"secret"')
-        ? Response.json({ code: 'invalid-request', field: 'secret' }, { status: 400 })
-        : fetch(url, request),
-  })
-  expect((await me((await old.rotateToken('old')).secret)).principal.name).toBe('old')
-  server.faults.push({ type: 'cutAfter', on: isRotation })
-  const error = await old.rotateToken('old').catch((reason) => reason)
-  expect([error.code, error.secret]).toEqual(['outcome-unknown', undefined])
-  expect(server.seen.filter(isRotation)).toHaveLength(2)
-})
-
 it('lists tokens and apps, and removes an app', async () => {
   expect(await client.tokens()).toContainEqual({ name: 'admin', principal: { type: 'admin' }, grants: [] })
   const { secret } = await client.mintToken({ name: 'bot', app: 'jira', bot: 'b'.repeat(26) })

@@ -14,8 +14,8 @@
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and .Values.replicas (dig "status" "replicas" 0 $running) (eq (.Values.image.tag | default .Chart.AppVersion | toString) .Chart.AppVersion) }}
 {{- range $running.spec.template.spec.containers }}
-{{- if and (eq .name "trivet") (regexMatch `:0\.[1-5]\.0(@|$)` .image) }}
-{{- fail (printf "The pods of %s run %s, which cannot share a cluster with %s: first finish an upgrade to image.tag=0.7.7, or, with no way back, upgrade with replicas=0 and without holdUpgrade, and with replicas=%v once all pods have ended." $name .image $.Chart.AppVersion $.Values.replicas) }}
+{{- if and (eq .name "trivet") (regexMatch `:0\.[1-7]\.\d(@|$)` .image) }}
+{{- fail (printf "The pods of %s run %s, which cannot share a cluster with %s: first finish an upgrade to image.tag=0.8.0, or, with no way back, upgrade with replicas=0 and without holdUpgrade, and with replicas=%v once all pods have ended." $name .image $.Chart.AppVersion $.Values.replicas) }}
 {{- end }}
 {{- end }}
 {{- end }}
