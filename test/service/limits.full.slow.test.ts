@@ -265,12 +265,12 @@ describe.each([
     }
   })
 
-  it('an embedded node is more lenient than REST: it accepts a malformed content type, and an unknown store in an unused transaction branch', async () => {
+  it('both refuse a malformed content type, and an unknown store in a branch that would not run', async () => {
     expect(
       await remoteAndEmbedded('admin', (store) => store.set('typed', '1', { contentType: 'json' })),
-    ).toMatchObject([{ code: 'invalid-request' }, { revision: expect.any(Number) }])
+    ).toMatchObject([{ code: 'invalid-request' }, { code: 'invalid-request' }])
     expect(
       await remoteAndEmbedded('admin', (_, builder) => builder.onFailure(op.get('nowhere', 'k')).commit()),
-    ).toMatchObject([{ code: 'no-such-store' }, { succeeded: true }])
+    ).toMatchObject([{ code: 'no-such-store' }, { code: 'no-such-store' }])
   })
 })

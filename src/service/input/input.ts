@@ -10,11 +10,6 @@ import { storedContentType } from './media-type.ts'
 export type InputDialect = {
   /** If true, byte strings arrive as base64 text, as they do in JSON. */
   readonly base64: boolean
-  /**
-   * If true, any content type is accepted, even if it is not a valid media type. Embedded nodes have always
-   * allowed that, and applications may rely on it.
-   */
-  readonly allowsAnyContentType?: true
   /** If true, a transaction may have packed writes, and gets packed results (`protocol/packed-writes.ts`). */
   readonly isPacked?: boolean
 }
@@ -139,16 +134,12 @@ export class InputReader {
     const contentType = this.#optionalString('contentType') ?? defaultContentTypes[name]
     const value =
       name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#jsonTextBytes()
-    return { value, contentType: this.#checkedContentType(contentType) }
+    return { value, contentType: storedContentType(contentType, 'contentType') }
   }
 
   /** Reads the content type of values that arrive as bytes. */
   contentType(): string {
-    return this.#checkedContentType(this.#optionalString('contentType') ?? defaultContentType)
-  }
-
-  #checkedContentType(contentType: string): string {
-    return this.#dialect.allowsAnyContentType ? contentType : storedContentType(contentType, 'contentType')
+    return storedContentType(this.#optionalString('contentType') ?? defaultContentType, 'contentType')
   }
 
   /**
