@@ -266,6 +266,12 @@ e: [*a, *name, { "<<": *b }, k: v]
   ])('refuses YAML aliases that expand to more than 128 MiB: %s', async (_, text) => {
     expect(await readFile('a.yaml', text)).toMatch(/^a\.yaml, line \d+: .* exceeds 128\.0 MiB\.$/)
   })
+
+  it('reads a file of 4 MiB, and refuses one more byte before it parses anything', async () => {
+    const text = 'a = 1 #'.padEnd(4 * 1024 * 1024, 'x')
+    expect(await readFile('a.toml', text)).toEqual({ a: '1' })
+    expect(await readFile('a.toml', `[${text}`)).toMatch(/^a\.toml must have at most 4\.0 MiB: split it/)
+  })
 })
 
 describe('trivet apply, reading a source directory', () => {
