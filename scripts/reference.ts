@@ -14,7 +14,7 @@ const mainNames = ['connect', 'Client', 'Store', 'TypedStore', 'Transaction', 'M
 
 const introduction = `# SDK reference
 
-Everything that \`trivet/sdk\` and \`trivet-sdk\` export, and the types that it is made of. [SDK](../sdk.md) is the guide.
+Everything that \`trivet/sdk\` and \`trivet-sdk\` export. [SDK](../sdk.md) is the guide.
 \`npm run reference\` generates this page from the comments in the source, so edit those.`
 
 /** A declaration as TypeScript, and the node in whose scope its names are valid. */
@@ -137,15 +137,14 @@ export function reference(): string {
   const exported = checker.getExportsOfModule(module).map((symbol) => withoutAlias(checker, symbol))
   const symbols = new Map(exported.map((symbol) => [symbol.name, symbol]))
   const sections = new Map<string, string>()
-  // The loop also visits the types that it adds.
   for (const [name, symbol] of symbols) {
     const { codes, members } = shapeOf(checker, symbol)
     const used = [...codes, ...members.flatMap((one) => one.codes)].flatMap((code) => typesIn(checker, code))
-    for (const one of used) if (!symbols.has(one.name)) symbols.set(one.name, one)
-    const others = [...new Set(used.map((one) => one.name))].filter((one) => one !== name).sort()
+    const others = [...new Set(used.map((one) => one.name))]
+      .filter((one) => one !== name && symbols.has(one))
+      .sort()
     const parts = [
       `## ${name}`,
-      exported.includes(symbol) ? '' : '_Not exported by name._',
       codes.length === 0 ? '' : `\`\`\`ts\n${codes.map(({ text }) => text).join('\n')}\n\`\`\``,
       symbol.getDocumentationComment(checker),
       members.map(itemOf).join('\n'),
