@@ -4,6 +4,7 @@ import { Writable } from 'node:stream'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { learnerProgress } from '../../../src/cli/commands/member.ts'
 import { ProgressBar } from '../../../src/cli/progress-bar.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { trivet } from '../../support/cli-process.ts'
 import { fakeStore } from '../../support/fake-cluster.ts'
 
@@ -130,6 +131,15 @@ describe('the catch-up progress of a new member', () => {
     // These escape sequences move to the beginning of the line, and erase it.
     expect(after.endsWith('\u001b[1G\u001b[2K')).toBe(true)
     expect(after).not.toContain('\n')
+  })
+
+  it('draws only the last of many quick changes, also if no other change follows', async () => {
+    const to = stream(true)
+    const progress = new ProgressBar({ stream: to, now: () => 0 })
+    const drawn = () => to.written.flatMap((text) => /at \d+/.exec(text) ?? [])
+    for (let at = 0; at <= 100; at++) progress.show(`at ${at}`, at / 100)
+    await eventually(() => expect(drawn()).toEqual(['at 0', 'at 100']))
+    progress.end()
   })
 
   it("leaves the terminal's line wrapping on, because Ctrl-C may end the command at any time", () => {
