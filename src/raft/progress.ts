@@ -43,7 +43,7 @@ export class Progress {
   isDisconnected = false
   /** The latest heartbeat round that the follower has answered. */
   answeredRound = 0
-  /** The commit index that was last sent to the follower. */
+  /** The highest index that the follower was allowed to commit, by a commit index or by a `saved` message. */
   sentCommitIndex = 0
   /**
    * The highest log index whose commit this follower is waiting to hear of. When an entry up to this index
@@ -51,6 +51,8 @@ export class Progress {
    * index at each tick, and when a client of this follower waits for an entry.
    */
   awaitedCommitIndex = 0
+  /** The highest log index that a client of this follower waits for. */
+  clientIndex = 0
   /**
    * The index of the configuration that removed the follower. The leader keeps sending until the follower is
    * told that this entry is committed, or has been silent for too long.

@@ -36,6 +36,7 @@ import type {
   PeerSpeeds,
   ProposalResult,
   RaftStatus,
+  ReadResult,
   Role,
   Snapshot,
 } from './types.ts'
@@ -55,6 +56,8 @@ export type RaftOptions = ElectionOptions &
     readonly maxReads: number
     /** Reports which members are slow. If omitted, all other members count as healthy. */
     readonly speeds?: PeerSpeeds | undefined
+    /** Whether every member understands `saved`, so that followers may commit by themselves (rule 40). */
+    readonly mayAnnounceSaves: () => boolean
   }
 
 /**
@@ -116,7 +119,7 @@ export class Raft {
   /** This replica starts no pre-vote before this tick, unless it has followed another leader meanwhile. */
   #abstainsUntil = 0
   /** The results of `readIndex` calls that `ready()` has not returned yet. */
-  #readResults: { id: number; index: number | undefined }[] = []
+  #readResults: ReadResult[] = []
   /** The fetch in progress that reads entries from disk for a follower. */
   #runningFetch:
     | { readonly action: FetchAction; readonly request: FetchRequest; readonly term: number }
@@ -244,7 +247,7 @@ export class Raft {
       case 'readIndexAnswer':
         // Accept the response in any term. The leader confirmed the index after this replica had sent its
         // request, and request ids never repeat.
-        this.#readResults.push({ id: message.id, index: message.index })
+        this.#addReadResult(message.id, message.index, message.term)
         return
       case 'vote':
         if (message.term > this.term) this.#becomeFollower(message.term, undefined)
@@ -253,6 +256,7 @@ export class Raft {
       case 'append':
       case 'heartbeat':
       case 'commit':
+      case 'saved':
       case 'snapshotNeeded':
       case 'timeoutNow':
         this.#onLeaderMessage(message)
@@ -285,7 +289,7 @@ export class Raft {
 
   /**
    * Appends commands to the leader's log. `awaitingMembers` lists the members whose clients wait for these
-   * commands, by default all members. The leader tells those members at once when the entry is committed. The
+   * commands, by default all members. The leader lets those members commit the entry as soon as possible. The
    * other members learn of the commit with the next message or at the next tick, or at once if the cluster
    * was idle.
    */
@@ -294,7 +298,7 @@ export class Raft {
     if (this.#leadership.isTransferring) return { type: 'refused', reason: 'transferring' }
     const index = this.#log.lastIndex + 1
     this.#log.append([{ type: 'commands', index, term: this.term, data }])
-    this.#leadership.notifyOnCommit(index, awaitingMembers)
+    this.#leadership.notifyForClients(index, awaitingMembers)
     return { type: 'appended', index, term: this.term }
   }
 
@@ -307,7 +311,7 @@ export class Raft {
     const leadership = this.#leadership
     if (leadership === undefined) return { type: 'refused', reason: 'not-leader' }
     if (leadership.isTransferring) return { type: 'refused', reason: 'transferring' }
-    if (!leadership.mayChangeConfiguration) return { type: 'refused', reason: 'change-in-progress' }
+    if (!leadership.isSettled) return { type: 'refused', reason: 'change-in-progress' }
     const oldVoters = new Set(this.#log.voters)
     const index = this.#log.lastIndex + 1
     this.#log.append([{ type: 'configuration', index, term: this.term, configuration }])
@@ -380,7 +384,7 @@ export class Raft {
     // confirmation of its term, but this replica may have forgotten a vote in a later term (rule 19).
     else if (this.#leader !== undefined && !this.#termAndVote.isRebuilding)
       this.#send(this.#leader, { type: 'readIndex', id })
-    else this.#readResults.push({ id, index: undefined })
+    else this.#readResults.push({ id, position: undefined })
   }
 
   /** Reports that part of a message from or to this member has arrived, which shows that the member is alive. */
@@ -465,6 +469,7 @@ export class Raft {
   ready(): Action[] {
     const actions: Action[] = []
     this.#leadership?.flush()
+    this.#follower.commitSavedEntries()
     this.#termAndVote.endRebuildingIfAdmitted()
     const saveAction = this.#stateFeed.isInstalling
       ? undefined
@@ -740,8 +745,13 @@ export class Raft {
   }
 
   #answerRead(read: PendingRead, index: number | undefined): void {
-    if (read.requester === this.#self) this.#readResults.push({ id: read.id, index })
+    if (read.requester === this.#self) this.#addReadResult(read.id, index, this.term)
     else this.#send(read.requester, { type: 'readIndexAnswer', id: read.id, index })
+  }
+
+  /** `term` is that of the leader that has confirmed `index`. */
+  #addReadResult(id: number, index: number | undefined, term: number): void {
+    this.#readResults.push({ id, position: index === undefined ? undefined : { index, term } })
   }
 
   // ── outgoing messages ────────────────────────────────────────────────────────────────────────────────────────

@@ -1,6 +1,6 @@
 // The leader's side of ReadIndex: one round of heartbeats confirms all waiting reads (thesis 6.4).
 
-import type { MemberId } from './types.ts'
+import type { MemberId, Position } from './types.ts'
 
 export type PendingRead = {
   readonly requester: MemberId
@@ -13,6 +13,15 @@ export type PendingRead = {
 }
 
 export type ConfirmedRead = PendingRead & { readonly index: number }
+
+/**
+ * Whether a state that has applied the log up to `applied` may serve a read that was confirmed at `read`. The
+ * read's index may never commit (rule 40). An entry of a later term then takes its place, because it follows
+ * every entry that was committed when the read began.
+ */
+export function hasReached(applied: Position, read: Position): boolean {
+  return applied.index >= read.index || applied.term > read.term
+}
 
 type WaitingRead = ConfirmedRead & { readonly round: number }
 
@@ -65,8 +74,8 @@ export class ReadRounds {
     for (const read of this.#deferredReads.splice(0)) this.addToNextRound(read, commitIndex)
   }
 
-  addToNextRound(read: PendingRead, commitIndex: number): void {
-    this.#waitingReads.push({ ...read, index: commitIndex, round: this.#lastSentRound + 1 })
+  addToNextRound(read: PendingRead, index: number): void {
+    this.#waitingReads.push({ ...read, index, round: this.#lastSentRound + 1 })
   }
 
   /** Begins a round and returns its number. */

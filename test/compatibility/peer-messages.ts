@@ -121,6 +121,7 @@ const raftBodies: Readonly<Record<string, MessageBody>> = {
   timeoutNow: { type: 'timeoutNow' },
   commit: { type: 'commit', commitIndex: 302 },
   snapshotNeeded: { type: 'snapshotNeeded', isLogNamed: true, index: 298 },
+  saved: { type: 'saved', index: 302, log: { id: log.id, start: 3, nonce: 2 ** 40, boot: 9 } },
 }
 
 const shortStatus: StatusMessage = {

@@ -5,7 +5,7 @@ import { assert } from '../../src/raft/assert.ts'
 import { isRegistered } from '../../src/raft/log-identity.ts'
 import type { Progress } from '../../src/raft/progress.ts'
 import type { Raft } from '../../src/raft/raft.ts'
-import type { Entry, MemberId, Message } from '../../src/raft/types.ts'
+import type { Configuration, Entry, MemberId, Message, Position } from '../../src/raft/types.ts'
 import type { InstallAction, RaftNode, SaveAction } from './raft-node.ts'
 
 /**
@@ -64,6 +64,8 @@ export class Observer {
   readonly #applied: Entry[] = []
   /** Read id → the commit index when the read was requested. */
   readonly #reads = new Map<number, number>()
+  /** Term → the highest index that its leader has announced as saved. */
+  readonly #announced = new Map<number, number>()
   readonly #seen = new Map<MemberId, Seen>()
 
   constructor(nodes: ReadonlyMap<MemberId, RaftNode>) {
@@ -79,6 +81,8 @@ export class Observer {
 
   /** How many members lost their log and were admitted again. */
   rebuilt = 0
+  /** How many entries a follower has committed before its leader. */
+  followerCommits = 0
 
   /** The highest index that any member has committed. */
   get commitIndex(): number {
@@ -278,21 +282,28 @@ export class Observer {
         )
         continue
       }
-      if (raft.role === 'leader') this.#mustBeDurable(raft, index, entryTerm)
+      const position = { index, term: entryTerm }
+      if (raft.role === 'leader') this.#mustBeDurable(raft, position, log.configuration.configuration)
       else if (index > node.disk.appliedIndex) {
-        must(false, 'a follower learns of commits from a leader', () => `${node.id} commits ${index}`)
+        must(
+          index <= (this.#announced.get(term) ?? 0),
+          'a follower commits by itself only what its leader has announced (rule 40)',
+          () => `${node.id} commits ${index}`,
+        )
+        this.#mustBeDurable(raft, position, log.committedConfiguration.configuration)
+        this.followerCommits++
       }
       this.#committed.push({ term: entryTerm, by: term })
     }
   }
 
-  #mustBeDurable(raft: Raft, index: number, term: number): void {
+  #mustBeDurable(raft: Raft, { index, term }: Position, { members }: Configuration): void {
     must(
       raft.log.term(raft.log.commitIndex) === raft.term,
       'only an entry of the current term is committed by counting (section 5.4.2)',
       () => `${raft.log.commitIndex} in term ${raft.term}`,
     )
-    const voters = raft.log.configuration.configuration.members.filter((member) => member.voter)
+    const voters = members.filter((member) => member.voter)
     const having = voters.filter(({ peer }) => this.#durable.get(peer)?.[index - 1] === term)
     must(
       having.length * 2 > voters.length,
@@ -399,6 +410,10 @@ export class Observer {
           )
         }
         return
+      case 'saved':
+        promised('an announcement', node.disk.term(message.index) !== undefined)
+        this.#announced.set(message.term, Math.max(message.index, this.#announced.get(message.term) ?? 0))
+        return
       case 'commit':
       case 'heartbeat':
         must(message.commitIndex <= this.#committed.length, 'a commit that is told is one', () => node.id)
@@ -435,13 +450,20 @@ export class Observer {
     this.#reads.set(id, this.#committed.length)
   }
 
-  readAnswered(id: number, index: number | undefined): void {
+  readAnswered(id: number, position: Position | undefined): void {
     const floor = this.#reads.get(id)
     assert(floor !== undefined, 'only what was asked is answered')
+    if (position === undefined) return
+    const { index, term } = position
     must(
-      index === undefined || (index >= floor && index <= this.#committed.length),
+      index >= floor && (this.#committed[floor - 1]?.term ?? 0) <= term,
       'a read sees everything committed before it was asked (rule 19)',
-      () => `read ${id} got ${index}, ${floor} was committed`,
+      () => `read ${id} got ${index}/${term}, ${floor} was committed`,
+    )
+    must(
+      index <= Math.max(this.#committed.length, this.#announced.get(term) ?? 0),
+      'a read waits only for what is committed or announced (rule 40)',
+      () => `read ${id} got ${index}/${term}`,
     )
   }
 }

@@ -43,6 +43,8 @@ function describeBody(message: Message): string {
       return `rejected at ${message.prevIndex}, hint ${message.hintIndex}/${message.hintTerm}`
     case 'commit':
       return `commit ${message.commitIndex}`
+    case 'saved':
+      return `saved up to ${message.index}`
     case 'heartbeat':
       return `heartbeat ${message.round}, commit ${message.commitIndex}`
     case 'snapshotNeeded':

@@ -1,17 +1,19 @@
 // Tracks an upper bound on the staleness of this node's state, for reads with `maxStale` (`safety.md`, rule
 // 36).
 
+import { hasReached } from '../../raft/read-rounds.ts'
+import type { Position } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 
 /**
- * A ReadIndex request: its id, the time of sending by the monotonic and the wall clock, and the index in its
- * response.
+ * A ReadIndex request: its id, the time of sending by the monotonic and the wall clock, and the position in
+ * its response.
  */
 type ReadIndexRequestRecord = {
   readonly id: number
   readonly sentAt: number
   readonly sentAtWallTime: number
-  index: number
+  position: Position | undefined
 }
 
 /**
@@ -35,7 +37,7 @@ const maxRequestsPerMaxStalePeriod = 10
 export class FreshnessTracker {
   readonly #clock: Clock
   /**
-   * The requests whose index is not applied yet, oldest first. A request's index is infinite until its
+   * The requests whose position is not reached yet, oldest first. A request has no position until its
    * response arrives.
    */
   readonly #pendingRequests: ReadIndexRequestRecord[] = []
@@ -58,30 +60,31 @@ export class FreshnessTracker {
       id,
       sentAt: this.#lastSentAt,
       sentAtWallTime: clock.wall(),
-      index: Number.POSITIVE_INFINITY,
+      position: undefined,
     })
     if (this.#pendingRequests.length > maxPendingRequests) this.#pendingRequests.shift()
   }
 
-  recordResponse(id: number, index: number): void {
+  recordResponse(id: number, position: Position): void {
     const request = this.#pendingRequests.find((pending) => pending.id === id)
-    if (request !== undefined) request.index = Math.min(request.index, index)
+    if (request !== undefined) request.position ??= position
   }
 
-  recordApplied(appliedIndex: number): void {
-    const newestAppliedPosition = this.#pendingRequests.findLastIndex(({ index }) => index <= appliedIndex)
-    const request = this.#pendingRequests.splice(0, newestAppliedPosition + 1).pop()
+  recordApplied(applied: Position): void {
+    if (this.#pendingRequests.length === 0) return
+    const newestServed = this.#pendingRequests.findLastIndex((request) => isServed(request, applied))
+    const request = this.#pendingRequests.splice(0, newestServed + 1).pop()
     if (request === undefined) return
     this.#lastCompletedRequest = request
     this.#latencyMs = this.#clock.monotonic() - request.sentAt
   }
 
-  /** Whether a state at `appliedIndex` contains every write that was acknowledged more than `maxMs` ago. */
-  isStalenessWithin(maxMs: number, appliedIndex: number): boolean {
+  /** Whether a state at `applied` contains every write that was acknowledged more than `maxMs` ago. */
+  isStalenessWithin(maxMs: number, applied: Position): boolean {
     const request = this.#lastCompletedRequest
     // Check the index again, because a state that was reopened after a failure may have applied less than
     // before.
-    if (request === undefined || appliedIndex < request.index) return false
+    if (request === undefined || !isServed(request, applied)) return false
     const clock = this.#clock
     return Math.max(clock.monotonic() - request.sentAt, clock.wall() - request.sentAtWallTime) < maxMs
   }
@@ -94,4 +97,8 @@ export class FreshnessTracker {
     const intervalMs = Math.max((maxMs - this.#latencyMs) / 2, maxMs / maxRequestsPerMaxStalePeriod)
     return this.#clock.monotonic() - this.#lastSentAt >= intervalMs
   }
+}
+
+function isServed({ position }: ReadIndexRequestRecord, applied: Position): boolean {
+  return position !== undefined && hasReached(applied, position)
 }

@@ -2,6 +2,8 @@
 // wait until this node has applied the returned index.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { hasReached } from '../../raft/read-rounds.ts'
+import type { Position } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { EarliestDeadline, Waiter } from '../model/waiters.ts'
 import type { BarrierOptions } from '../node-api.ts'
@@ -56,7 +58,7 @@ type ReadIndexRound = {
   readonly sentAt: number
 }
 
-type ConfirmedRound = Pick<ReadIndexRound, 'waiters' | 'oldestReadAt'> & { readonly index: number }
+type ConfirmedRound = Pick<ReadIndexRound, 'waiters' | 'oldestReadAt'> & { readonly position: Position }
 
 /**
  * A read may use only a ReadIndex request that was sent after the read arrived (`safety.md`, rule 19). So
@@ -119,13 +121,15 @@ export class ReadBarrier {
    */
   tryServeWithinStaleness(
     { staleness, reads = 1, signal }: BarrierOptions,
-    state: { readonly lastApplied: number; readonly revision: number } | undefined,
+    state:
+      | { readonly lastApplied: number; readonly lastAppliedTerm: number; readonly revision: number }
+      | undefined,
   ): boolean {
     if (staleness === undefined || state === undefined || signal?.aborted === true) return false
     const hasAppliedWhatClientSaw =
       state.lastApplied >= staleness.seenIndex && state.revision >= staleness.seenRevision
-    if (!hasAppliedWhatClientSaw || !this.#freshness.isStalenessWithin(staleness.maxMs, state.lastApplied))
-      return false
+    const applied = { index: state.lastApplied, term: state.lastAppliedTerm }
+    if (!hasAppliedWhatClientSaw || !this.#freshness.isStalenessWithin(staleness.maxMs, applied)) return false
     this.#isBackgroundRequestDue ||= this.#freshness.needsRefresh(staleness.maxMs)
     this.#options.onConfirmed?.(reads, 0)
     return true
@@ -176,21 +180,21 @@ export class ReadBarrier {
   }
 
   /**
-   * Handles a ReadIndex response. `index` is the index to wait for, or undefined if the request must be
+   * Handles a ReadIndex response. `position` is the position to wait for, or undefined if the request must be
    * retried.
    */
-  handleResponse(id: number, index: number | undefined, appliedIndex: number): void {
-    if (index !== undefined) this.#freshness.recordResponse(id, index)
-    this.#freshness.recordApplied(appliedIndex)
+  handleResponse(id: number, position: Position | undefined, applied: Position): void {
+    if (position !== undefined) this.#freshness.recordResponse(id, position)
+    this.#freshness.recordApplied(applied)
     const currentRound = this.#currentRound
-    if (currentRound?.id === id && index === undefined) {
+    if (currentRound?.id === id && position === undefined) {
       this.#isRetryDeferred = true
       this.#abandonRound()
       return
     }
     const round =
       currentRound?.id === id ? currentRound : this.#abandonedRounds.find((abandoned) => abandoned.id === id)
-    if (round === undefined || index === undefined) return
+    if (round === undefined || position === undefined) return
     // The reads of this request are now confirmed, so no other request needs to serve them. A retry includes
     // the reads of all earlier requests, so those requests are dropped. Later requests also have newer reads,
     // so only the confirmed reads are removed from them.
@@ -203,17 +207,17 @@ export class ReadBarrier {
       round === currentRound || currentRound === undefined
         ? undefined
         : { ...currentRound, waiters: withoutServedWaiters(currentRound.waiters) }
-    this.#confirmedRounds.push({ index, waiters: round.waiters, oldestReadAt: round.oldestReadAt })
-    this.releaseAppliedReads(appliedIndex)
+    this.#confirmedRounds.push({ position, waiters: round.waiters, oldestReadAt: round.oldestReadAt })
+    this.releaseAppliedReads(applied)
   }
 
-  /** Releases the confirmed reads whose index the state machine has now applied. */
-  releaseAppliedReads(index: number): void {
-    this.#freshness.recordApplied(index)
+  /** Releases the confirmed reads whose position the state machine has now reached. */
+  releaseAppliedReads(applied: Position): void {
+    this.#freshness.recordApplied(applied)
     if (this.#confirmedRounds.length === 0) return
     const unappliedRounds: ConfirmedRound[] = []
     for (const confirmed of this.#confirmedRounds) {
-      if (confirmed.index > index) {
+      if (!hasReached(applied, confirmed.position)) {
         unappliedRounds.push(confirmed)
         continue
       }

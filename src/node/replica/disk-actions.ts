@@ -20,8 +20,8 @@ type DiskActionsOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'installSnaps
   readonly outcomes: WriteOutcomes
   /** See `ReplicaOptions.onApplied`. It is called even after `stop`. */
   readonly onApplied: ReplicaOptions['onApplied']
-  /** Called after the core has learned that the state machine has applied the log up to `lastApplied`. */
-  readonly onStateAdvanced: (lastApplied: number) => void
+  /** Called after the core has learned that the state machine has advanced. */
+  readonly onStateAdvanced: () => void
   /** Called after a finished action was reported to the core, which may then have new actions. */
   readonly onActionDone: () => void
   /** Called at once when an invariant is violated. A disk failure rejects the action's promise instead. */
@@ -117,7 +117,7 @@ export class DiskActions {
       stopwatch.recordApplied()
       outcomes.deliver(appliedCommands, machine.revision)
       raft.advance(action)
-      onStateAdvanced(machine.lastApplied)
+      onStateAdvanced()
     })
   }
 
@@ -131,7 +131,7 @@ export class DiskActions {
     this.#reportToCore(() => {
       this.#machine = machine
       raft.advance(action)
-      onStateAdvanced(machine.lastApplied)
+      onStateAdvanced()
     })
   }
 

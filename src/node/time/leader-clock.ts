@@ -2,14 +2,14 @@
 // (`safety.md`, rule 23).
 
 import type { Raft } from '../../raft/raft.ts'
-import type { MemberId } from '../../raft/types.ts'
+import type { MemberId, Position } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
 import { type EntryOffsets, type LogTime, noOffsets } from '../../store/model/times.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { ClusterTime } from './cluster-time.ts'
 
-/** The leader's confirmation that the ReadIndex request `id` of a member may read once `index` is applied. */
-export type ConfirmedRead = { readonly to: MemberId; readonly id: number; readonly index: number }
+/** The leader's confirmation that the ReadIndex request `id` of a member may read at `position`. */
+export type ConfirmedRead = { readonly to: MemberId; readonly id: number; readonly position: Position }
 
 type LeaderClockOptions = {
   readonly raft: Pick<Raft, 'role' | 'term'> & { readonly log: { readonly commitIndex: number } }
@@ -96,12 +96,13 @@ export class LeaderClock {
   }
 
   /** The confirmed index can be older than the offset, and the reader must apply the entry with that offset too. */
-  #answer({ to, id, index }: ConfirmedRead, time: LogTime): void {
+  #answer({ to, id, position }: ConfirmedRead, time: LogTime): void {
     const { raft, machine, answer } = this.#options
     const offsets = machine()?.clocks.offsets
     if (offsets !== undefined && offsets !== this.#answeredOffsets.offsets)
       this.#answeredOffsets = { offsets, index: raft.log.commitIndex }
-    answer({ to, id, index: Math.max(index, this.#answeredOffsets.index) }, time)
+    const index = Math.max(position.index, this.#answeredOffsets.index)
+    answer({ to, id, position: { ...position, index } }, time)
   }
 
   #answerHeldReads(): void {

@@ -5,6 +5,8 @@ import { describe, expect, it } from 'vitest'
 import { ReadBarrier } from '../../../src/node/reads/read-barrier.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
+const at = (index: number, term = 1) => ({ index, term })
+
 function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
   const clock = { now: 0 }
   const waitsMs: number[] = []
@@ -32,12 +34,22 @@ function setUp(options: { maxWaiting?: number; nonce?: number } = {}) {
 }
 
 describe('the read barrier', () => {
+  it('releases a read whose index never commits when an entry of a later term is applied (rule 40)', async () => {
+    const { barrier, add, settled } = setUp()
+    void add('read')
+    barrier.handleResponse(barrier.startRound(), at(9, 2), at(4, 1))
+    barrier.releaseAppliedReads(at(5, 2))
+    expect(await settled()).toEqual([])
+    barrier.releaseAppliedReads(at(6, 3))
+    expect(await settled()).toEqual(['read'])
+  })
+
   it('sends one ReadIndex request for all waiting reads', async () => {
     const { barrier, add, settled } = setUp()
     void add('one')
     void add('two')
     const id = barrier.startRound()
-    barrier.handleResponse(id, 5, 5)
+    barrier.handleResponse(id, at(5), at(5))
     expect(await settled()).toEqual(['one', 'two'])
     expect(barrier.waitingCount).toBe(0)
   })
@@ -48,10 +60,10 @@ describe('the read barrier', () => {
     const first = barrier.startRound()
     void add('late')
     expect(barrier.isRequestDue).toBe(false)
-    barrier.handleResponse(first, 5, 5)
+    barrier.handleResponse(first, at(5), at(5))
     expect(await settled()).toEqual(['early'])
     expect(barrier.isRequestDue).toBe(true)
-    barrier.handleResponse(barrier.startRound(), 6, 6)
+    barrier.handleResponse(barrier.startRound(), at(6), at(6))
     expect(await settled()).toEqual(['early', 'late'])
   })
 
@@ -63,7 +75,7 @@ describe('the read barrier', () => {
     void add('later')
     barrier.retry()
     clock.now = 90
-    barrier.handleResponse(barrier.startRound(), 5, 5)
+    barrier.handleResponse(barrier.startRound(), at(5), at(5))
     expect(waitsMs).toEqual([90])
   })
 
@@ -74,7 +86,7 @@ describe('the read barrier', () => {
       for (let round = 0; round < 1000; round++) {
         void add('read')
         const id = barrier.startRound()
-        barrier.handleResponse(id, 1, 1)
+        barrier.handleResponse(id, at(1), at(1))
         expect(Number.isSafeInteger(id)).toBe(true)
         expect(asked.has(id)).toBe(false)
         asked.add(id)
@@ -85,10 +97,10 @@ describe('the read barrier', () => {
   it('a confirmed read waits until this node has applied its index', async () => {
     const { barrier, add, settled } = setUp()
     void add('read')
-    barrier.handleResponse(barrier.startRound(), 5, 3)
-    barrier.releaseAppliedReads(4)
+    barrier.handleResponse(barrier.startRound(), at(5), at(3))
+    barrier.releaseAppliedReads(at(4))
     expect(await settled()).toEqual([])
-    barrier.releaseAppliedReads(5)
+    barrier.releaseAppliedReads(at(5))
     expect(await settled()).toEqual(['read'])
   })
 
@@ -101,7 +113,7 @@ describe('the read barrier', () => {
     expect(barrier.isRequestDue).toBe(true)
     const second = barrier.startRound()
     expect(second).not.toBe(first)
-    barrier.handleResponse(second, 5, 9)
+    barrier.handleResponse(second, at(5), at(9))
     expect(await settled()).toEqual(['read'])
     expect(barrier.isRequestDue).toBe(false)
   })
@@ -117,12 +129,12 @@ describe('the read barrier', () => {
       if (round === 1) void add('late')
     }
     // The second request was sent before the late read arrived, so its response cannot confirm that read.
-    barrier.handleResponse(asked[1] ?? 0, 5, 9)
+    barrier.handleResponse(asked[1] ?? 0, at(5), at(9))
     expect(await settled()).toEqual(['early'])
     expect(barrier.waitingCount).toBe(1)
-    barrier.handleResponse(asked[0] ?? 0, 4, 9)
+    barrier.handleResponse(asked[0] ?? 0, at(4), at(9))
     expect(await settled()).toEqual(['early'])
-    barrier.handleResponse(asked[2] ?? 0, 6, 9)
+    barrier.handleResponse(asked[2] ?? 0, at(6), at(9))
     expect(await settled()).toEqual(['early', 'late'])
     expect(barrier.isRequestDue).toBe(false)
     expect(barrier.waitingCount).toBe(0)
@@ -131,7 +143,7 @@ describe('the read barrier', () => {
   it('retries a ReadIndex request at the next tick if the leader could not confirm it', () => {
     const { barrier, add } = setUp()
     void add('read')
-    barrier.handleResponse(barrier.startRound(), undefined, 0)
+    barrier.handleResponse(barrier.startRound(), undefined, at(0))
     expect(barrier.isRequestDue).toBe(false)
     barrier.tick(false)
     expect(barrier.isRequestDue).toBe(true)

@@ -22,7 +22,8 @@ function setUp(commandVersion = 12) {
       members: () => [{ peer: 'a', id: 'a', http: '', p2p: '', voter: true, since: 0, commandVersion }],
     }),
     machine: () => (machine.isStateLost ? undefined : state),
-    answer: ({ to, id, index }, time) => void events.push(`${to} ${id}: index ${index} at ${time}`),
+    answer: ({ to, id, position: { index } }, time) =>
+      void events.push(`${to} ${id}: index ${index} at ${time}`),
     onCounting: () => void events.push('counting'),
     onEntryDue: () => void events.push('entry due'),
   })
@@ -35,7 +36,8 @@ function setUp(commandVersion = 12) {
 
 it("holds only each member's last read until an entry of its term is applied (rule 23) (rule 25)", () => {
   const { events, clock, applyOwnEntry } = setUp()
-  for (let id = 1; id <= 100; id++) for (const to of 'ab') clock.onReadConfirmed({ to, id, index: 8 })
+  for (let id = 1; id <= 100; id++)
+    for (const to of 'ab') clock.onReadConfirmed({ to, id, position: { index: 8, term: 2 } })
   clock.advance()
   expect([clock.isStarting, clock.isIdle, clock.time, events]).toEqual([true, false, undefined, []])
   applyOwnEntry()
@@ -47,7 +49,7 @@ it.each([{ role: 'follower' }, { term: 3 }] as const)(
   'drops the reads that it holds after a change to %o',
   (change) => {
     const { raft, events, clock, applyOwnEntry } = setUp()
-    clock.onReadConfirmed({ to: 'b', id: 1, index: 8 })
+    clock.onReadConfirmed({ to: 'b', id: 1, position: { index: 8, term: 2 } })
     Object.assign(raft, change)
     applyOwnEntry()
     expect([clock.isIdle, events.filter((event) => event !== 'counting')]).toEqual([true, []])
@@ -57,9 +59,9 @@ it.each([{ role: 'follower' }, { term: 3 }] as const)(
 it('answers no read until its state has the offset, and then names an index that has it (rule 23)', () => {
   const { raft, state, machine, events, clock, applyOwnEntry } = setUp()
   applyOwnEntry()
-  clock.onReadConfirmed({ to: 'b', id: 1, index: 8 })
+  clock.onReadConfirmed({ to: 'b', id: 1, position: { index: 8, term: 2 } })
   machine.wall += 60_000
-  clock.onReadConfirmed({ to: 'b', id: 2, index: 9 })
+  clock.onReadConfirmed({ to: 'b', id: 2, position: { index: 9, term: 2 } })
   expect(events.splice(0)).toEqual(['counting', 'b 1: index 8 at 5000', 'entry due'])
   raft.log.commitIndex = 10
   state.clocks = { term: 2, maxOffset: 60_000, offsets: { offset: 60_000, earlier: [] } }
@@ -74,10 +76,10 @@ it('names an index that has the offset also for a read that was asked for before
   raft.log.commitIndex = 10
   state.clocks = { term: 2, maxOffset: 60_000, offsets: { offset: 60_000, earlier: [] } }
   clock.advance()
-  clock.onReadConfirmed({ to: 'b', id: 1, index: 9 })
+  clock.onReadConfirmed({ to: 'b', id: 1, position: { index: 9, term: 2 } })
   raft.log.commitIndex = 12
-  clock.onReadConfirmed({ to: 'c', id: 1, index: 9 })
-  clock.onReadConfirmed({ to: 'b', id: 2, index: 11 })
+  clock.onReadConfirmed({ to: 'c', id: 1, position: { index: 9, term: 2 } })
+  clock.onReadConfirmed({ to: 'b', id: 2, position: { index: 11, term: 2 } })
   expect(events.slice(1)).toEqual(['b 1: index 10 at 5000', 'c 1: index 10 at 5000', 'b 2: index 11 at 5000'])
 })
 
@@ -85,7 +87,7 @@ it('has no offsets until its state has version 12, and keeps them when the state
   const { state, machine, events, clock, applyOwnEntry } = setUp(11)
   applyOwnEntry()
   machine.wall += 120_000
-  clock.onReadConfirmed({ to: 'b', id: 1, index: 8 })
+  clock.onReadConfirmed({ to: 'b', id: 1, position: { index: 8, term: 2 } })
   expect([clock.nextOffsets(), clock.isEntryDue, events.at(-1)]).toEqual([
     undefined,
     false,

@@ -61,9 +61,9 @@ describe('a write', () => {
       await sleep(47)
       for (const { stream } of streams) stream.close()
       await Promise.all(watching)
-      // Two hops for the entry and its acknowledgement, and at a follower a third for the commit.
+      // The leader waits for an acknowledgement. A follower gets the entry and the announcement in one hop (rule 40).
       for (const id of cluster.ids)
-        expect(hops.get(id), id).toEqual(Array(writes).fill(id === leader ? 2 : 3))
+        expect(hops.get(id), id).toEqual(Array(writes).fill(id === leader ? 2 : 1))
     }),
   )
 

@@ -109,6 +109,13 @@ const coreMessage: fc.Arbitrary<Message> = fc.oneof(
   core(fc.record({ type: fc.constant('commit'), commitIndex: uint53 })),
   core(
     fc.record({
+      type: fc.constant('saved'),
+      index: uint53,
+      log: fc.record({ id: fc.string(), start: uint53, nonce: uint53, boot: uint53 }),
+    }),
+  ),
+  core(
+    fc.record({
       type: fc.constant('heartbeat'),
       isLogNamed: fc.boolean(),
       round: uint53,
@@ -391,6 +398,10 @@ const recorded: readonly (readonly [MessageBody, string])[] = [
   [{ type: 'timeoutNow' }, '0b'],
   [{ type: 'commit', commitIndex: 302 }, '0c 2e01000000000000'],
   [{ type: 'snapshotNeeded', isLogNamed: true, index: 298 }, '0d ffffffffffff1f00 2a01000000000000'],
+  [
+    { type: 'saved', index: 302, log: { id: 'ab', start: 3, nonce: 7, boot: 9 } },
+    '0e 2e01000000000000 02000000 6162 0300000000000000 0700000000000000 0900000000000000',
+  ],
 ]
 
 describe('messages between members', () => {

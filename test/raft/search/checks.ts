@@ -46,9 +46,12 @@ export function check(history: History, before: Replica, replica: Replica, all: 
       throw new Error(`leader completeness: ${other.id} leads without ${lost + 1}/${committed[lost]}`)
   }
   // The id of a read is the number of entries that were committed when it began.
-  for (const read of replica.reads) {
-    if (read.index !== undefined && read.index < read.id)
-      throw new Error(`stale read: ${id} reads at ${read.index}, and ${read.id} was committed before`)
+  // An entry of a later term also releases a read, so that entry must not be among them either.
+  for (const { id: floor, position } of replica.reads) {
+    if (position !== undefined && (position.index < floor || position.term < (committed[floor - 1] ?? 0)))
+      throw new Error(
+        `stale read: ${id} reads at ${position.index}/${position.term}, and ${floor} was committed before`,
+      )
   }
   return termsWithLeader === history.termsWithLeader && committed === history.committed
     ? history

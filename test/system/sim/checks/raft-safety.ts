@@ -98,7 +98,7 @@ export class RaftSafety {
    * event.
    */
   checkCommit(machine: Watched, core: Core, before: number): void {
-    const { log, term, role } = core
+    const { log, term } = core
     this.#observed.must(
       log.commitIndex > before,
       'the commit index only grows',
@@ -115,7 +115,7 @@ export class RaftSafety {
         )
         continue
       }
-      if (role === 'leader') this.#mustBeDurable(machine, core, index, entryTerm)
+      this.#mustBeDurable(machine, core, index, entryTerm)
       this.#observed.committed[index] = { term: entryTerm, by: term }
       const entry = this.#observed.known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
@@ -123,21 +123,24 @@ export class RaftSafety {
     }
   }
 
-  #mustBeDurable(leader: Watched, core: Core, index: number, term: number): void {
+  /** `machine` is the first to commit the entry: the leader, or a follower by rule 40. */
+  #mustBeDurable(machine: Watched, core: Core, index: number, term: number): void {
     const { log } = core
     this.#observed.must(
       log.term(log.commitIndex) === core.term,
       'only an entry of the current term is committed by counting (section 5.4.2)',
       () => `${log.commitIndex} in term ${core.term}`,
     )
-    const { voters } = log
+    const { members } = (core.role === 'leader' ? log.configuration : log.committedConfiguration)
+      .configuration
+    const voters = members.filter(({ voter }) => voter).map(({ peer }) => peer)
     const having = voters.filter((voter) => this.#options.durability.has(voter, index, term))
     this.#observed.must(
       having.length * 2 > voters.length,
       'what is committed is durable on a quorum',
       () => `${index}/${term} is on ${having.join(', ') || 'no disk'}`,
     )
-    this.#options.logs.counted(leader, { index, term }, { having, voters })
+    this.#options.logs.counted(machine, { index, term }, { having, voters })
   }
 }
 

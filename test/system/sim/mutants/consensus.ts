@@ -98,11 +98,53 @@ export const consensus: readonly Mutant[] = [
     'return Math.min(this.#commitIndex, this.#savedIndex)',
     'return this.#commitIndex',
   ),
+  mutantOf(
+    'announces entries before its own sync',
+    'raft/leadership.ts',
+    'progress.clientIndex, this.#log.savedIndex, ',
+    'progress.clientIndex, ',
+    withFaults(['slow disk']),
+  ),
+  mutantOf(
+    'commits announced entries before its own sync',
+    'raft/follower.ts',
+    '?? 0, log.savedIndex)',
+    '?? 0)',
+    withFaults(['slow disk']),
+  ),
+  mutantOf(
+    'takes itself and one of four followers for a majority',
+    'raft/leadership.ts',
+    'majority(voters.length) === 2',
+    'voters.length >= 2',
+    withFaults(['slow disk'], { nodes: 5 }),
+  ),
+  mutantOf(
+    'takes itself and a learner for a majority',
+    'raft/leadership.ts',
+    ' && voters.includes(peer)',
+    '',
+    withFaults(['add read replica', 'slow disk'], { spares: 2 }),
+  ),
+  mutantOf(
+    'reads below an index that it has announced',
+    'raft/leadership.ts',
+    'Math.max(this.#log.commitIndex, this.#announcedIndex)',
+    'this.#log.commitIndex',
+    withFaults([], { ...busyReaders, thinkTimeMs: 5, delay: { min: 5, max: 15 } }),
+  ),
+  mutantOf(
+    'serves a read at any entry of the term that has confirmed it',
+    'raft/read-rounds.ts',
+    'applied.term > read.term',
+    'applied.term >= read.term',
+    withFaults(['slow disk']),
+  ),
   // ── reads ──────────────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(
     'reads without a round',
     'raft/leadership.ts',
-    'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
+    'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, index)',
     'else if (this.#hasCommittedInTerm) this.#options.answerRead(read, this.#log.commitIndex)',
     withFaults(['freeze in a round']),
   ),
@@ -111,7 +153,7 @@ export const consensus: readonly Mutant[] = [
     edits: [
       {
         file: 'raft/leadership.ts',
-        find: 'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
+        find: 'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, index)',
         replace:
           'else if (this.#log.commitIndex > 0) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
       },
@@ -165,8 +207,8 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'serves a read before its index is applied',
     'node/reads/read-barrier.ts',
-    'if (confirmed.index > index) {',
-    'if (confirmed.index > index + 1) {',
+    'if (!hasReached(applied, confirmed.position)) {',
+    'if (!hasReached({ ...applied, index: applied.index + 1 }, confirmed.position)) {',
     withFaults(['slow disk']),
   ),
   {
