@@ -154,7 +154,7 @@ export class Raft {
       commitIndex: this.#log.commitIndex,
       appliedIndex: this.#log.appliedIndex,
       unappliedBytes: this.#log.unappliedBytes,
-      isTransferringLeadership: this.#leadership?.isTransferring ?? false,
+      isTransferringLeadership: this.isTransferringLeadership,
       baseIndex: this.#log.base.index,
       isStateLost: this.#stateFeed.isStateLost,
       isSnapshotPending: this.#stateFeed.isSnapshotPending,
@@ -174,6 +174,14 @@ export class Raft {
 
   get leader(): MemberId | undefined {
     return this.#leader
+  }
+
+  get isRebuilding(): boolean {
+    return this.#termAndVote.isRebuilding
+  }
+
+  get isTransferringLeadership(): boolean {
+    return this.#leadership?.isTransferring ?? false
   }
 
   get log(): Log {

@@ -6,6 +6,7 @@ import { entryBytes } from '../../raft/log.ts'
 import type { SaveAction } from '../../raft/outbox.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ApplyAction, FetchAction, InstallAction } from '../../raft/state-feed.ts'
+import type { Clock } from '../../runtime/clock.ts'
 import { requireIntactEntries } from '../../store/commands/entry-check.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WritePhaseStopwatch } from '../writes/stopwatch.ts'
@@ -14,7 +15,8 @@ import type { DiskMeter } from './disk-meter.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 
 type DiskActionsOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'installSnapshot'> & {
-  readonly raft: Pick<Raft, 'advance' | 'fetched'>
+  readonly raft: Pick<Raft, 'advance' | 'fetched' | 'role'>
+  readonly clock: Pick<Clock, 'turn'>
   readonly meter: DiskMeter
   readonly stopwatch: WritePhaseStopwatch
   readonly outcomes: WriteOutcomes
@@ -98,9 +100,14 @@ export class DiskActions {
    * log on disk (rule 2).
    */
   async apply(action: ApplyAction): Promise<void> {
-    const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
+    const { raft, clock, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
     const machine = this.#machine
     assert(machine !== undefined, 'entries are applied only while a state machine exists')
+    if (raft.role === 'follower') {
+      // The leader waits for a follower's response and its save. Both begin in microtasks, which apply would delay.
+      await clock.turn()
+      if (this.#isStopped || this.#machine !== machine) return
+    }
     requireIntactEntries(action.entries)
     let appliedCommands: AppliedCommands
     try {
