@@ -9,6 +9,7 @@ import { commitOf, load, machineFacts } from './machine.ts'
 import { programs } from './programs/all.ts'
 import { type BulkProgram, bulkPrograms, redisMset } from './programs/bulk.ts'
 import { runProgram } from './programs/program.ts'
+import { rangePrograms } from './programs/ranges.ts'
 import { fill, Relays, removalDelayMs, type System, settle, startSystem } from './programs/systems.ts'
 import { countTable, meanTable, type Sample, timeTable } from './programs/table.ts'
 import type { Engine } from './systems/engine.ts'
@@ -17,7 +18,7 @@ import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
 const namesOf = (group: readonly BulkProgram[]): string[] => group.map(({ name }) => name)
-const allPrograms = [...programs, ...bulkPrograms]
+const allPrograms = [...programs, ...bulkPrograms, ...rangePrograms]
 
 /**
  * The two round trips of `--count`. Programs have the same size with both, so any difference in time comes
@@ -30,7 +31,8 @@ const usage = `npm run bench:programs -- [options]
   --release DIR       a built checkout of a release, which runs with its own SDK
   --systems A,B       of trivet, release and etcd (all; release needs --release)
   --programs A,B      of ${namesOf(programs).join(', ')} (all of these),
-                      and of ${namesOf(bulkPrograms).join(', ')} ("bulk" names them all)
+                      and of ${namesOf(bulkPrograms).join(', ')} ("bulk" names them all),
+                      and of ${namesOf(rangePrograms).join(', ')}
   --round-trips A,B   between nodes, in milliseconds (0,2,20)
   --count             count round trips instead, which also works on a busy machine
   --rounds N          how often each program runs (7; with --count: 3)

@@ -30,7 +30,15 @@ export type {
   Version,
 } from './model/history-types.ts'
 export type { Child, CountOptions, LevelOptions } from './model/levels.ts'
-export { check, type Operation, op, type StoreName, type TransactionCondition } from './model/operations.ts'
+export {
+  check,
+  type ListedRange,
+  type Operation,
+  op,
+  type RangeCondition,
+  type StoreName,
+  type TransactionCondition,
+} from './model/operations.ts'
 export type { OperationResult } from './model/results.ts'
 export type {
   CallOptions,
@@ -89,7 +97,7 @@ export type { AuditOptions, UsageOptions } from './rest/audit.ts'
 export type { AppChanges, StoreChanges, StoreSettings } from './rest/settings.ts'
 export type { Store } from './store.ts'
 export type { Duration, DurationText } from './support/duration.ts'
-export type { Transacted, Transaction, TransactOptions } from './transactions/transact.ts'
+export type { GetRangeOptions, Transacted, Transaction, TransactOptions } from './transactions/transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transactions/transaction.ts'
 export type { TokenSource } from './transport/credentials.ts'
 export type { Fetch } from './transport/exchange.ts'

@@ -11,6 +11,7 @@ import type {
   RequestId,
   TransactionCondition,
 } from '../store/model/commands.ts'
+import type { KeyRangeBounds } from './limits.ts'
 import { definitionOf } from './operations.ts'
 import { invalid } from './refusals.ts'
 
@@ -113,15 +114,20 @@ function digestOf(command: DataCommand): Uint8Array {
 }
 
 /**
- * Returns the bounds `start` and `end` of a range delete, as input for the request's hash. The state
+ * Returns the bounds `start` and `end` of a range, as input for the request's hash. The state
  * stores that hash, so it must never change, and a range without bounds adds nothing to it.
  */
-function boundsToHash({ start, end }: Extract<DataCommand, { type: 'deleteRange' }>): readonly string[] {
+function boundsToHash({ start, end }: KeyRangeBounds): readonly string[] {
   if (start === undefined && end === undefined) return []
   return [start, end].map((bound) => (bound === undefined ? '' : toBase64(bound)))
 }
 
 function hashCondition(hasher: Hash, condition: TransactionCondition): void {
+  if (condition.type === 'range') {
+    const { type, store, prefix, count, maxRevision } = condition
+    hashFields(hasher, [type, store, toBase64(prefix), count, maxRevision, ...boundsToHash(condition)])
+    return
+  }
   const { type, store, key } = condition
   const fields = [type, store, toBase64(key)]
   if (condition.type === 'value') hashFields(hasher, [...fields, condition.value.length], condition.value)

@@ -3,7 +3,7 @@
 
 import { countPackedWrites, readPackedWrites } from '../protocol/packed-writes.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { Condition, Operation, TransactionCondition } from '../store/model/commands.ts'
+import type { Condition, Operation, RangeCondition, TransactionCondition } from '../store/model/commands.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
 import { unpackRun } from '../store/model/write-runs.ts'
@@ -27,6 +27,7 @@ export const writeIdFields = ['seq', 'idempotencyKey', 'batchIdempotencyKey']
 const nonTransactionWriteFields = ['ifRevision', 'ifAbsent', ...writeIdFields]
 const runFields = new Set(['op', 'store', 'writes', 'contentType', 'ttl', 'expires', 'lease'])
 const conditionFields = new Set(['store', 'key', 'revision', 'exists', 'value'])
+const rangeConditionFields = new Set(['store', 'prefix', 'start', 'end', 'count', 'maxRevision'])
 
 type AllowedFields = { readonly inTransaction: ReadonlySet<string>; readonly alone: ReadonlySet<string> }
 
@@ -173,12 +174,37 @@ export function parseWrite(
 export function parseCondition(rawCondition: unknown, dialect: InputDialect): TransactionCondition {
   if (!isObject(rawCondition)) throw invalid(undefined, 'A condition must be an object')
   const input = new InputReader(rawCondition, dialect)
+  if (namesRange(rawCondition)) return rangeConditionOf(input)
   input.allowOnly(conditionFields)
   const target = { store: input.string('store'), key: input.utf8('key') }
   const type = input.exactlyOneOf(['revision', 'exists', 'value'])
   if (type === 'revision') return { type, ...target, revision: input.integer(type, 0) }
   if (type === 'exists') return { type, ...target, exists: input.boolean(type) }
   return { type, ...target, value: input.bytes(type) }
+}
+
+/** Whether an unparsed condition is meant as a range condition. */
+function namesRange(rawCondition: Readonly<Record<string, unknown>>): boolean {
+  return (
+    rawCondition['key'] === undefined &&
+    Object.keys(rawCondition).some((name) => name !== 'store' && rangeConditionFields.has(name))
+  )
+}
+
+/** As in a listing, an empty bound restricts nothing. */
+function rangeConditionOf(input: InputReader): RangeCondition {
+  input.allowOnly(rangeConditionFields)
+  const boundOf = (name: string) => (input.has(name) ? input.utf8(name) : noKey)
+  const [start, end] = [boundOf('start'), boundOf('end')]
+  return {
+    type: 'range',
+    store: input.string('store'),
+    prefix: boundOf('prefix'),
+    ...(start.length > 0 && { start }),
+    ...(end.length > 0 && { end }),
+    count: input.integer('count', 0),
+    maxRevision: input.integer('maxRevision', 0),
+  }
 }
 
 function inputOf(rawOperation: unknown, dialect: InputDialect): InputReader {
@@ -225,7 +251,8 @@ export function rawTargetOf(
   if (!isObject(rawOperation)) return undefined
   const { store, key, prefix, op } = rawOperation
   if (typeof store !== 'string') return undefined
-  const keyOrPrefix = op === 'deletePrefix' ? prefix : op === 'deleteRange' ? (prefix ?? '') : key
+  const isRange = op === 'deleteRange' || (op === undefined && namesRange(rawOperation))
+  const keyOrPrefix = op === 'deletePrefix' ? prefix : isRange ? (prefix ?? '') : key
   return {
     store,
     access: access ?? (isOperationType(op) ? accessOf(op) : 'read-write'),

@@ -270,6 +270,10 @@ export function errorForRefusal(
       return errorWithMessage('The sum does not fit into a signed 64-bit integer')
     case 'range-too-large':
       if (field === 'atomicKeys') return atomicKeysError(limit, index)
+      if (field === 'if')
+        return errorWithMessage(
+          `The ranges that a transaction checks can have at most ${limit} keys, of ${formatLimits.rangeKeyBytes / 2 ** 20} MiB together, including those that have just expired: read smaller ranges`,
+        )
       return errorWithMessage(
         `One request can delete at most ${limit} keys, of ${formatLimits.rangeKeyBytes / 2 ** 20} MiB together without their values: delete smaller ranges`,
       )

@@ -9,17 +9,18 @@ import { hasMoreSteps, TimeSlice } from '../runtime/yielding.ts'
 import type { AppliedState } from './apply/apply.ts'
 import { resolvePurgeTarget } from './apply/fetch.ts'
 import { type KeyIndex, maxLoadedRangesPerCommand } from './apply/key-index.ts'
-import { rangesOf } from './apply/range-fetch.ts'
+import { expectedRangesOf, rangesOf } from './apply/range-fetch.ts'
 import { readRows, readRowsSync } from './apply/record-fetch.ts'
 import { locateKey } from './apply/steps.ts'
-import { commandTypeOf, hasOperation } from './commands/commands.ts'
+import { commandTypeOf, hasOperation, hasRangeCondition } from './commands/commands.ts'
 import type { StateLevel } from './engine/level.ts'
 import type { Overlay, RowLocation } from './engine/overlay.ts'
 import { pagesUnderLock } from './engine/pages.ts'
 import type { SlowReadDetector } from './engine/slow-read-detector.ts'
 import type { StateGuard } from './engine/state-guard.ts'
-import type { Command, CommandOf, Operation } from './model/commands.ts'
+import { type Command, type CommandOf, isRangeCondition, type Operation } from './model/commands.ts'
 import { changeIndexKey, successorOf } from './rows/history-keys.ts'
+import type { RecordRange } from './rows/record-range.ts'
 import { recordKey } from './rows/row-keys.ts'
 import {
   keyRangeOf,
@@ -77,7 +78,7 @@ const potentiallyExpensiveTypes: ReadonlySet<Command['type'] | undefined> = new 
 export function mayBeExpensive(bytes: Uint8Array): boolean {
   const type = commandTypeOf(bytes)
   return type === 'transaction'
-    ? hasOperation(bytes, ['get', 'touch', 'deletePrefix'])
+    ? hasOperation(bytes, ['get', 'touch', 'deletePrefix']) || hasRangeCondition(bytes)
     : potentiallyExpensiveTypes.has(type)
 }
 
@@ -136,6 +137,7 @@ export class CommandCosts {
   isCheap(command: Command): boolean {
     const { appliedState, guard } = this.#options
     if (command.type === 'purgeHistory' || rangesOf(command, appliedState).length > 0) return false
+    if (command.type === 'transaction' && command.if.some(isRangeCondition)) return false
     const valueLocations = this.#valuesReadBy(command)
     if (valueLocations.length > maxValuesOfCheapCommand || guard.isStopped) return false
     return (
@@ -173,8 +175,23 @@ export class CommandCosts {
     if (command.type === 'purgeHistory')
       return { work: await this.#workOfPurge(command), largeDeletedRanges: [] }
     const { appliedState } = this.#options
+    const deleted = await this.#measureRanges(rangesOf(command, appliedState))
+    const compared = await this.#measureRanges(
+      expectedRangesOf(command, appliedState).map(({ bounds }) => bounds),
+    )
+    const valueWork = await this.#workOfValues(this.#valuesReadBy(command))
+    return {
+      work: deleted.work + compared.work + valueWork + this.#workOnInMemoryTables(command),
+      largeDeletedRanges: deleted.isComplete ? [] : this.rangesOf(command),
+    }
+  }
+
+  /** Returns the work of scanning these ranges. `isComplete` is false if counting has stopped at `admittedRows`. */
+  async #measureRanges(
+    ranges: readonly RecordRange[],
+  ): Promise<{ readonly work: number; readonly isComplete: boolean }> {
+    const { appliedState } = this.#options
     const { admittedRows } = appliedState.thresholds
-    const ranges = rangesOf(command, appliedState)
     const distinctRanges = unionOfRanges(ranges.map(nameRangeOf))
     // Rows that an earlier range delete has hidden are still on disk, so they count as work unless a scan can
     // skip them. This set ensures that each tombstone is examined only once, however many ranges overlap it.
@@ -189,15 +206,11 @@ export class CommandCosts {
     // Overlapping ranges multiply the work, because apply reads a row once for each range that contains it.
     const readsPerRow = ranges.length - distinctRanges.length + 1
     const seekCount = Math.max(ranges.length, readsPerRow * rangesToRead.length)
-    const rangeWork = this.#workOf({
+    const work = this.#workOf({
       rows: readsPerRow * rows + seekCount * seekCostInRows,
       bytes: readsPerRow * bytes,
     })
-    const valueWork = await this.#workOfValues(this.#valuesReadBy(command))
-    return {
-      work: rangeWork + valueWork + this.#workOnInMemoryTables(command),
-      largeDeletedRanges: isComplete ? [] : this.rangesOf(command),
-    }
+    return { work, isComplete }
   }
 
   #workOf({ rows = 0, bytes = 0 }: { readonly rows?: number; readonly bytes?: number }): number {

@@ -5,10 +5,12 @@ import type {
   Condition,
   FixedExpiry,
   Operation,
+  RangeCondition,
   RequestId,
   TransactionCondition,
 } from '../../src/store/model/commands.ts'
 import type { Item } from '../../src/store/model/items.ts'
+import type { Transaction } from '../../src/testing/linearizability/key-value.ts'
 
 /** A change of keys in a store. */
 export type Change = (KeyChange | Several) & { readonly requestId?: RequestId }
@@ -23,6 +25,7 @@ type Several = {
    */
   readonly steps: readonly (Step | { readonly type: 'get'; readonly key: string })[]
   readonly when?: { readonly key: string; readonly condition: Condition }
+  readonly range?: Transaction['range']
 }
 
 type Step = { readonly key: string } & (
@@ -45,12 +48,12 @@ export function changeThrough(
   const { requestId } = change
   const repeat = requestId === undefined ? {} : { requestId }
   if (change.type === 'transaction') {
-    const { steps, when } = change
+    const { steps, when, range } = change
     return node.execute(
       {
         type: 'transaction',
         token,
-        if: when === undefined ? [] : [conditionAt(store, when)],
+        if: [...(when ? [conditionAt(store, when)] : []), ...(range ? [rangeAt(store, range)] : [])],
         // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; nothing awaits a command.
         then: steps.map((step) => operationAt(store, step)),
         else: [],
@@ -114,6 +117,15 @@ function conditionAt(
   const [revision] = condition.revisions
   if (revision === undefined) throw new Error('a condition on a revision names one')
   return { type: 'revision', store, key, revision }
+}
+
+function rangeAt(store: string, { keys, count, maxVersion }: NonNullable<Several['range']>): RangeCondition {
+  const bounds = {
+    prefix: Buffer.alloc(0),
+    start: Buffer.from(keys[0] ?? ''),
+    end: Buffer.from(`${keys.at(-1)}\0`),
+  }
+  return { type: 'range', store, ...bounds, count, maxRevision: maxVersion }
 }
 
 /** A linearizable read through a node. */

@@ -2,7 +2,7 @@
 // many are in flight.
 
 import type { PageQuery } from './backend.ts'
-import type { KeyBounds, Operation } from './operations.ts'
+import { isRangeCondition, type KeyBounds, type Operation } from './operations.ts'
 import type { TransactionRequest } from './results.ts'
 
 export type LeaseOp = 'grantLease' | 'renewLease' | 'revokeLease'
@@ -12,7 +12,7 @@ export type Work = {
    * A batch responds only when its slowest item is done. So unrelated calls share a batch only if they have
    * the same type.
    * - `small`: few operations and few bytes.
-   * - `range`: deletes a range, which may have any number of keys.
+   * - `range`: deletes or checks a range, which may have any number of keys.
    * - `values`: a transaction that reads or compares values, which may have any size.
    * - `large`: too many operations or bytes to gain from a batch with unrelated calls.
    * - `renewal`: renews a lock, and must not wait for any other write of its client.
@@ -65,16 +65,16 @@ export function workOfRangeDelete({ prefix, start, end }: KeyBounds): Work {
 
 export function workOfTransaction({ conditions, onSuccess, onFailure }: TransactionRequest): Work {
   let readsValues = conditions.some((condition) => 'value' in condition)
-  let deletesRange = false
+  let hasRange = conditions.some(isRangeCondition)
   let bytes = conditions.reduce((sum, condition) => sum + bytesOf(condition), 0)
   for (const branch of [onSuccess, onFailure])
     for (const operation of branch) {
       readsValues ||= operation.op === 'get'
-      deletesRange ||= operation.op === 'deletePrefix'
+      hasRange ||= operation.op === 'deletePrefix'
       bytes += bytesOf(operation)
     }
   const partCount = conditions.length + onSuccess.length + onFailure.length
-  return workOf(deletesRange ? 'range' : readsValues ? 'values' : 'small', partCount, bytes)
+  return workOf(hasRange ? 'range' : readsValues ? 'values' : 'small', partCount, bytes)
 }
 
 function workOf(type: Work['type'], operations: number, bytes: number): Work {
@@ -85,11 +85,15 @@ function workOf(type: Work['type'], operations: number, bytes: number): Work {
 function bytesOf({
   key,
   prefix,
+  start = '',
+  end = '',
   value,
 }: {
   readonly key?: string
-  readonly prefix?: string
+  readonly prefix?: string | undefined
+  readonly start?: string | undefined
+  readonly end?: string | undefined
   readonly value?: Uint8Array
 }): number {
-  return 100 + 3 * ((key ?? prefix)?.length ?? 0) + (value?.length ?? 0)
+  return 100 + 3 * (((key ?? prefix)?.length ?? 0) + start.length + end.length) + (value?.length ?? 0)
 }

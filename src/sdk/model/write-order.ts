@@ -8,7 +8,7 @@
 import type { TrivetError } from '../../protocol/errors.ts'
 import { queueTimeoutMessage, unsentWriteError } from '../support/failures.ts'
 import type { TimeoutHandler, Timeouts } from '../support/timeouts.ts'
-import { isWrite, type KeyBounds, type Operation } from './operations.ts'
+import { isRangeCondition, isWrite, type KeyBounds, type Operation } from './operations.ts'
 import { RangeMap, sortableKey, sortableRange } from './range-map.ts'
 import type { TransactionRequest } from './results.ts'
 import type { CallOptions } from './types.ts'
@@ -25,7 +25,7 @@ export type KeyTarget = {
   readonly op?: Operation['op'] | undefined
   readonly ifRevision?: number | undefined
   readonly ifAbsent?: boolean | undefined
-  /** True if a condition of the write's transaction names the key. */
+  /** True if a condition of the write's transaction names the key, or any range. */
   readonly isChecked?: boolean
 }
 
@@ -437,7 +437,8 @@ export function withReservedPlace<Options extends CallOptions>(
  * Lists the keys and ranges that a transaction may write. Both branches count, because either branch may run.
  */
 export function writeTargetsOf({ conditions, onSuccess, onFailure }: TransactionRequest): WriteTarget[] {
-  const checkedKeys = new Set(conditions.map(({ key }) => key))
+  const checkedKeys = new Set(conditions.map((condition) => 'key' in condition && condition.key))
+  const checksRange = conditions.some(isRangeCondition)
   return [...onSuccess, ...onFailure].filter(isWrite).map((operation) =>
     operation.op === 'deletePrefix'
       ? { store: operation.store, bounds: { prefix: String(operation.prefix), start: '', end: '' } }
@@ -445,7 +446,7 @@ export function writeTargetsOf({ conditions, onSuccess, onFailure }: Transaction
           store: operation.store,
           key: String(operation.key),
           op: operation.op,
-          isChecked: checkedKeys.has(operation.key),
+          isChecked: checksRange || checkedKeys.has(operation.key),
         },
   )
 }

@@ -1,5 +1,5 @@
-// An ordered index in memory of the records in recently deleted ranges. With it, a range delete and its
-// admission need no iterator, and a new key in such a range needs no read (`safety.md`, rule 22).
+// An ordered index in memory of the records in recently scanned ranges. With it, a range delete, a range condition
+// and their admission need no iterator, and a new key in such a range needs no read (`safety.md`, rule 22).
 //
 // The index is only a cache of the rows, and knows nothing of tombstones or expiry. It stays equal to the rows
 // for two reasons. A page of LevelDB is merged with the overlay and enters the index before any batch can be

@@ -1,13 +1,13 @@
 // Says which ranges a command deletes or lists, and scans them within the command's limits.
 
-import type { Command, CommandOf } from '../model/commands.ts'
+import { type Command, type CommandOf, isRangeCondition } from '../model/commands.ts'
 import { supports } from '../model/features.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { sparesLocks } from '../rows/lock-rows.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
 import { recordKey, recordRangeWithPrefix } from '../rows/row-keys.ts'
-import type { RangeDeleteLimit, RangeToScan } from './range-scan.ts'
+import type { ExpectedRange, RangeDeleteLimit, RangeToScan } from './range-scan.ts'
 import type { RecordFetch } from './record-fetch.ts'
 import { type ReadContext, storedKeyOf } from './steps.ts'
 
@@ -34,6 +34,15 @@ export function rangesOf(command: Command, readContext: ReadContext): readonly R
   return operationsThatMayRun.flatMap(
     (part) => ('prefix' in part && rangeOf(part, command.token, readContext)) || [],
   )
+}
+
+/** Returns the ranges of a transaction's conditions, without those for which it will be refused. */
+export function expectedRangesOf(command: Command, readContext: ReadContext): readonly ExpectedRange[] {
+  if (command.type !== 'transaction') return []
+  return command.if.filter(isRangeCondition).flatMap((condition) => {
+    const bounds = rangeOf(condition, command.token, readContext, 'read')
+    return bounds === undefined ? [] : { bounds, count: condition.count, maxRevision: condition.maxRevision }
+  })
 }
 
 /** Returns the most keys and key bytes that one command may delete by range or prefix. */

@@ -1,10 +1,15 @@
 // Fetches the records of a transaction. It reads the metadata for both branches, but ranges and values only
 // for the branch that will run.
 
-import type { Operation } from '../model/commands.ts'
+import { keyOrPrefixOf, type Operation } from '../model/commands.ts'
 import { definitionOf } from '../model/operations.ts'
-import { areConditionsMet, permitsBranches, type Transaction } from './handlers/transaction.ts'
-import { fetchForPrefixDeletes, rangeDeleteLimit, rangeToDelete } from './range-fetch.ts'
+import {
+  areConditionsMet,
+  areKeyConditionsMet,
+  permitsBranches,
+  type Transaction,
+} from './handlers/transaction.ts'
+import { expectedRangesOf, fetchForPrefixDeletes, rangeDeleteLimit, rangeToDelete } from './range-fetch.ts'
 import type { PartLocations, RecordFetch } from './record-fetch.ts'
 import { keyLocator, type ReadContext } from './steps.ts'
 
@@ -24,11 +29,12 @@ export async function fetchForTransaction(
   const locate = keyLocator(token, readContext)
   const locateOperation = (operation: Operation) =>
     operation.type === 'deletePrefix' ? undefined : locate(operation.store, operation.key)
-  const conditions = command.if.map(({ store, key }) => locate(store, key))
+  const conditions = command.if.map((condition) => locate(condition.store, keyOrPrefixOf(condition)))
   const onSuccess = command.then.map(locateOperation)
   const onFailure = command.else.map(locateOperation)
   fetch.partLocations = { conditions, onSuccess, onFailure }
-  await fetch.readMetadata(conditions.concat(onSuccess, onFailure))
+  const checkedKeys = conditions.filter((_, at) => command.if[at]?.type !== 'range')
+  await fetch.readMetadata(checkedKeys.concat(onSuccess, onFailure))
   markReadableValues(command.then, onSuccess, fetch, limits.readBytes)
   markReadableValues(command.else, onFailure, fetch, limits.readBytes)
   const comparedLocations = conditions.filter((location, at) => {
@@ -39,6 +45,13 @@ export async function fetchForTransaction(
     return true
   })
   await fetch.prefetch(comparedLocations, Number.POSITIVE_INFINITY)
+
+  const expectedRanges = expectedRangesOf(command, readContext)
+  if (expectedRanges.length > 0 && areKeyConditionsMet(command, readContext, fetch)) {
+    const limit = { keys: limits.listedKeys, keyBytes: limits.rangeKeyBytes }
+    fetch.rangeComparison = await fetch.rangeScan.compare(expectedRanges, limit)
+    if (fetch.rangeComparison === 'too-large') return
+  }
 
   const succeeds = areConditionsMet(command, readContext, fetch)
   const branch = succeeds ? command.then : command.else

@@ -97,7 +97,9 @@ function unpackRequestId(requestId: unknown): RequestId {
 
 export const requestId: Shape<RequestId> = { pack: packRequestId, unpack: unpackRequestId }
 
-export const transactionConditionShape = variants<TransactionCondition>({
+export const rangeConditionCode = 4
+
+const conditionVariants = variants<TransactionCondition>({
   revision: [
     1,
     { store: text, key: bytes, revision: checkedShape(isCount, 'revision must be a whole number') },
@@ -111,7 +113,18 @@ export const transactionConditionShape = variants<TransactionCondition>({
     },
   ],
   value: [3, { store: text, key: bytes, value: bytes }],
+  range: [
+    rangeConditionCode,
+    { store: text, prefix: bytes, start: optional(bytes), end: optional(bytes), count, maxRevision: count },
+  ],
 })
+
+/** Older members refuse a range condition as malformed, so in their versions every member must do that. */
+export const transactionConditionShape = withCheck(
+  conditionVariants,
+  ({ type }, version) => type !== 'range' || supports(version, 'rangeConditions'),
+  'A range condition must have the command version of its feature',
+)
 
 export const storeNumberShape = countUpTo(maxStoreNumber, 'A store number is a u32')
 

@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { Packr } from 'msgpackr'
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { Command, Operation, RequestId } from '../model/commands.ts'
-import { commandVersion } from '../model/features.ts'
+import { type Command, isRangeCondition, type Operation, type RequestId } from '../model/commands.ts'
+import { commandVersion, supports } from '../model/features.ts'
 import { operations } from '../model/operations.ts'
 import { FieldCursor, readFields } from './command-fields.ts'
-import { requestId } from './command-shapes.ts'
+import { rangeConditionCode, requestId } from './command-shapes.ts'
 import { commandDefinitionOf, commandTypeOfCode, existsIn } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
 import { fieldsOf, optional } from './shape.ts'
@@ -114,19 +114,36 @@ export function hasOperation(
   // The branches follow the version, the type, the token and the conditions.
   cursor.readArrayLength()
   cursor.skipFields(4)
-  for (let branch = 0; branch < 2; branch++) {
-    for (let left = cursor.readArrayLength(); left > 0 && cursor.isValid; left--) {
-      const fieldCount = cursor.readArrayLength()
-      if (codes.includes(cursor.readCount()) && cursor.isValid) return true
-      cursor.skipFields(fieldCount - 1)
-    }
-  }
+  for (let branch = 0; branch < 2; branch++) if (hasPartWithCode(cursor, codes)) return true
   if (cursor.isValid) return false
   const command = decodeCommandFromLog(transaction)
   return (
     command.type === 'transaction' &&
     [...command.then, ...command.else].some(({ type }) => codes.includes(operations[type].codeInTransaction))
   )
+}
+
+/** Whether an encoded transaction has a range condition. Like `hasOperation`, it reads only the type codes. */
+export function hasRangeCondition(transaction: Uint8Array): boolean {
+  if (!supports(commandVersionOf(transaction) ?? 0, 'rangeConditions')) return false
+  const cursor = new FieldCursor(asBuffer(transaction), 0, transaction.length, true)
+  // The conditions follow the version, the type and the token.
+  cursor.readArrayLength()
+  cursor.skipFields(3)
+  if (hasPartWithCode(cursor, [rangeConditionCode])) return true
+  if (cursor.isValid) return false
+  const command = decodeCommandFromLog(transaction)
+  return command.type === 'transaction' && command.if.some(isRangeCondition)
+}
+
+/** Reads a list of conditions or operations, up to the first one that has one of these type codes. */
+function hasPartWithCode(cursor: FieldCursor, codes: readonly number[]): boolean {
+  for (let left = cursor.readArrayLength(); left > 0 && cursor.isValid; left--) {
+    const fieldCount = cursor.readArrayLength()
+    if (codes.includes(cursor.readCount()) && cursor.isValid) return true
+    cursor.skipFields(fieldCount - 1)
+  }
+  return false
 }
 
 /** Returns the token's hash in an encoded write or `evaluate`, without decoding the other fields. */

@@ -5,7 +5,7 @@
 // without operations, under a token that no client can have. The leader logs `noOpForAcceptedKeyLock` instead.
 // An old log may have the request itself, which every member refuses.
 
-import type { Command } from './commands.ts'
+import { type Command, keyOrPrefixOf } from './commands.ts'
 import type { EvaluateCommand } from './scripts.ts'
 
 /** The keys that the leader locks for a script, and for how long. */
@@ -63,7 +63,7 @@ export function keyLockRequestOf(command: Command): KeyLockRequest | undefined {
   if (command.type !== 'transaction' || command.token !== keyLockTokenMarker) return undefined
   const [header, ...keyConditions] = command.if
   if (header?.type !== 'value') return undefined
-  return { ...JSON.parse(Buffer.from(header.value).toString()), keys: keyConditions.map(({ key }) => key) }
+  return { ...JSON.parse(Buffer.from(header.value).toString()), keys: keyConditions.map(keyOrPrefixOf) }
 }
 
 /**

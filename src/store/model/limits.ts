@@ -24,7 +24,8 @@ const replicatedLimits = {
   rangeKeys: 100_000,
   /**
    * The largest total size of the keys in one range delete, in bytes. The limit bounds memory, because a
-   * LevelDB batch keeps about a dozen copies of each key.
+   * LevelDB batch keeps about a dozen copies of each key. It also applies to the range conditions of one
+   * transaction.
    */
   rangeKeyBytes: 32 * mebibyte,
   /**
@@ -45,7 +46,7 @@ const replicatedLimits = {
   tombstoneGaps: 1000,
   /** The most bytes of values that one branch of a transaction may read. */
   readBytes: maxReadBytes,
-  /** The most keys that one script may list, summed over all its listings. */
+  /** The most keys in all listings of one script, or in all range conditions of one transaction. */
   listedKeys: maxScriptKeys,
   /**
    * The most records that one garbage collection command examines. `collect` removes the records of a dropped

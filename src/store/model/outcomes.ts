@@ -60,6 +60,7 @@ export const refusedFields = [
   'keys of a user',
   'bytes of a user',
   'atomicKeys',
+  'if',
   'historyBytes',
   'budget of histories',
   'keepGrants',

@@ -18,7 +18,8 @@ type DeletedRange = Pick<CommandOf<'deleteRange'>, 'type' | 'store' | 'prefix' |
 /** The keys that a command or a part of it names. Scripts and the commands of admins name none. */
 export function keysNamedBy(part: Command | Operation | TransactionCondition | DeletedRange): NamedKeys {
   if (part.type === 'transaction') return [...part.if, ...part.then, ...part.else].flatMap(keysNamedBy)
-  if (part.type === 'deleteRange' || part.type === 'deletePrefix') return keysOfRange(part)
+  if (part.type === 'deleteRange' || part.type === 'deletePrefix' || part.type === 'range')
+    return keysOfRange(part)
   if (!('key' in part)) return []
   const from = storeKeyOf(part.store, part.key)
   return [{ from, to: `${from}\0` }]

@@ -41,11 +41,22 @@ export type TransactionStep = Exclude<KeyOperation, { type: 'expire' }> & {
   readonly withHistory?: undefined
 }
 
-/** Executes all steps atomically if the condition `when` is met, and no step otherwise. */
+/**
+ * Met if exactly `count` of the keys exist, and none has a version above `maxVersion`. `keys` is sorted, and has
+ * every key that any client may write from its first to its last key.
+ */
+export type RangeCondition = {
+  readonly keys: readonly string[]
+  readonly count: number
+  readonly maxVersion: number
+}
+
+/** Executes all steps atomically if the conditions `when` and `range` are met, and no step otherwise. */
 export type Transaction = {
   readonly type: 'transaction'
   readonly steps: readonly TransactionStep[]
   readonly when?: { readonly key: string; readonly condition: Condition }
+  readonly range?: RangeCondition
 }
 
 export type Operation = KeyOperation | Transaction
@@ -126,8 +137,9 @@ export const keyValueModel: Model<State, Operation, Result> = {
 
   keys(operation) {
     if (operation.type !== 'transaction') return [operation.key]
-    const { steps, when } = operation
-    return [...new Set([...steps.map(({ key }) => key), ...(when === undefined ? [] : [when.key])])]
+    const { steps, when, range } = operation
+    const checkedKeys = [...(when === undefined ? [] : [when.key]), ...(range?.keys ?? [])]
+    return [...new Set([...steps.map(({ key }) => key), ...checkedKeys])]
   },
 
   requiredKeys(state, operation, result) {
@@ -142,6 +154,8 @@ export const keyValueModel: Model<State, Operation, Result> = {
     const keys = singleKeyPartsOf(operation, result).flatMap(([part, partResult]) => {
       return mayNeedEarlierWrite(state.get(part.key) ?? unwrittenState, part, partResult) ? [part.key] : []
     })
+    const range = operation.type === 'transaction' ? operation.range : undefined
+    if (range !== undefined && mayNeedRangeChanged(state, range, result)) keys.push(...range.keys)
     return needsConditionKey ? [...keys, transactionCondition.key] : keys
   },
 
@@ -241,15 +255,17 @@ export function singleKeyPartsOf(
 
 function stepTransaction(
   state: State,
-  { steps, when }: Transaction,
+  { steps, when, range }: Transaction,
   result: Result | undefined,
 ): State | typeof illegal {
   if (result?.type === 'declined') {
+    if (range !== undefined && mayRangeFail(state, range)) return state
     return when !== undefined && mayConditionFail(state.get(when.key) ?? unwrittenState, when.condition)
       ? state
       : illegal
   }
   if (result !== undefined && result.type !== 'done') return illegal
+  if (range !== undefined && !mayRangeBeMet(state, range)) return illegal
   let nextState = state
   if (when !== undefined) {
     const stateIfConditionMet = assumeCondition(state.get(when.key) ?? unwrittenState, when.condition)
@@ -262,6 +278,31 @@ function stepTransaction(
     nextState = stateAfter
   }
   return nextState
+}
+
+function existingKeysOf(state: State, { keys }: RangeCondition): readonly KeyState[] {
+  return keys.map((key) => state.get(key) ?? unwrittenState).filter(({ value }) => value !== undefined)
+}
+
+/** An unknown version is above the key's last known version, by any amount. */
+function mayRangeBeMet(state: State, range: RangeCondition): boolean {
+  const existingKeys = existingKeysOf(state, range)
+  return (
+    existingKeys.length === range.count &&
+    existingKeys.every(
+      ({ version, isVersionExact }) => version + (isVersionExact ? 0 : 1) <= range.maxVersion,
+    )
+  )
+}
+
+function mayRangeFail(state: State, range: RangeCondition): boolean {
+  return !mayRangeBeMet(state, range) || existingKeysOf(state, range).some((key) => !key.isVersionExact)
+}
+
+/** Like `mayNeedConditionKeyChanged`, for the keys of a range. */
+function mayNeedRangeChanged(state: State, range: RangeCondition, result: Result | undefined): boolean {
+  if (result === undefined) return true
+  return result.type === 'declined' ? !mayRangeFail(state, range) : !mayRangeBeMet(state, range)
 }
 
 /**
@@ -461,9 +502,13 @@ function conditionOf(operation: KeyOperation): Condition | undefined {
 
 function describeOperation(operation: Operation): string {
   if (operation.type === 'transaction') {
-    const { steps, when } = operation
+    const { steps, when, range } = operation
+    const rangeText =
+      range === undefined
+        ? ''
+        : ` if ${range.count} of ${range.keys.join(', ')} exist, up to version ${range.maxVersion}`
     const conditionText = when === undefined ? '' : ` if ${when.key} ${describeCondition(when.condition)}`
-    return `[${steps.map(describeOperation).join('; ')}]${conditionText}`
+    return `[${steps.map(describeOperation).join('; ')}]${conditionText}${rangeText}`
   }
   const condition = conditionOf(operation)
   const conditionText = condition === undefined ? '' : ` if ${describeCondition(condition)}`

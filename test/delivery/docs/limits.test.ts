@@ -90,6 +90,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
     'content type': [maxContentTypeLength],
     TTL: [maxTtlMs],
     'in a batch with its transactions': [maxPartsOfBatch],
+    'ranges that a transaction reads': [limits.listedKeys, limits.rangeKeyBytes],
     'operations in a batch or transaction': [limits.operations],
     'body of a request': [operationLimits.bodyBytes],
     'fields in a body': [maxFieldsAndItems],

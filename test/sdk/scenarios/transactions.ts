@@ -17,6 +17,27 @@ export const transactionScenarios: Scenarios = {
     assertEqual([entry?.json(), entry?.contentType], [8, 'application/json'])
   },
 
+  'concurrent transactions that list a range never exceed its capacity': async ({ store, transact }) => {
+    const seats = store.typed(numbers, { prefix: 'seats/' })
+    const take = (seat: number) =>
+      transact(async (tx) => {
+        if ((await tx.getRange(seats)).length < 3) tx.set(seats, String(seat), seat)
+      })
+    await Promise.all([1, 2, 3, 4, 5, 6].map(take))
+    assertEqual((await seats.count()).count, 3)
+  },
+
+  'a range condition is met until its range changes': async ({ store, other, transaction }) => {
+    await store.set('r/a', '1')
+    const { entries, revision } = await store.list({ prefix: 'r/' })
+    const isUnchanged = check.range(store, { prefix: 'r/', count: entries.length, maxRevision: revision })
+    const isMet = async () => (await transaction().if(isUnchanged).commit()).succeeded
+    await other.set('s', '1')
+    assertEqual(await isMet(), true)
+    await other.set('r/b', '1')
+    assertEqual(await isMet(), false)
+  },
+
   'a write with an idempotency key counts once': async ({ store, other, transaction }) => {
     // The idempotency keys are random, because they belong to the token, which all scenarios share.
     const named = (name: string) => ({ idempotencyKey: `"${name}"\\${unique}` })

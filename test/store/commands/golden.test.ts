@@ -9,6 +9,7 @@ import { logOfVersion8 } from './golden-8.ts'
 import { logOfVersion9, logOfVersion10, logOfVersion11 } from './golden-9.ts'
 import { logOfLeasedScript } from './golden-leases.ts'
 import { logOfPackedWrites } from './golden-packed-writes.ts'
+import { limitsOfRangeConditions, logOfRangeConditions } from './golden-range-conditions.ts'
 import { limitsOfRangeDeletes, logOfRangeDeletes } from './golden-range-deletes.ts'
 import { logOfStoreLimits } from './golden-store-limits.ts'
 import { logOfTokenChanges } from './golden-tokens.ts'
@@ -30,6 +31,12 @@ it.each([
     log: logOfRangeDeletes,
     file: 'golden-range-deletes.txt',
     limits: limitsOfRangeDeletes,
+  },
+  {
+    version: '12, range conditions',
+    log: logOfRangeConditions,
+    file: 'golden-range-conditions.txt',
+    limits: limitsOfRangeConditions,
   },
 ])(
   'a fixed log still gives the command bytes, outcomes and digests in its golden file (rule 21): version $version',

@@ -1,10 +1,10 @@
 // Transactions in the reference model.
 
-import type { Command, Operation, TransactionCondition } from '../../../src/store/model/commands.ts'
+import type { Command, KeyCondition, Operation, RangeCondition } from '../../../src/store/model/commands.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { mayAccess } from './access.ts'
-import { applyOperation, enforceQuotas, refuseRange, scanRange } from './keys.ts'
+import { applyOperation, enforceQuotas, keysIn, refuseRange, scanRange } from './keys.ts'
 import { leaseIn, refuseLease } from './leases.ts'
 import type { Refused } from './limits.ts'
 import {
@@ -24,7 +24,9 @@ export function transact(
   token: Token,
 ): Outcome {
   const { principal } = token
-  const mayRead = command.if.every(({ store, key }) => mayAccess(principal, store, 'read', text(key)))
+  const mayRead = command.if.every((one) =>
+    mayAccess(principal, one.store, 'read', text(one.type === 'range' ? one.prefix : one.key)),
+  )
   const mayRunOperations = [...command.then, ...command.else].every((operation) => {
     const reads = ['get', 'head', 'exists'].includes(operation.type)
     const within = operation.type === 'deletePrefix' ? operation.prefix : operation.key
@@ -37,7 +39,14 @@ export function transact(
   if (command.if.some(({ store }) => findStore(model, token, store) === undefined)) {
     return { type: 'refused', code: 'no-such-store' }
   }
-  const succeeded = command.if.every((condition) => isMet(model, condition, token))
+  const succeeded =
+    command.if.every((one) => one.type === 'range' || isMet(model, one, token)) &&
+    compareRanges(
+      model,
+      command.if.filter((one) => one.type === 'range'),
+      token,
+    )
+  if (typeof succeeded !== 'boolean') return succeeded
   const branch = succeeded ? command.then : command.else
   const before = copyRecords(model)
   const results: OperationResult[] = []
@@ -128,7 +137,27 @@ function refuseRead(
   return unread.has(record) || returned > limit ? { ...tooLarge, limit } : undefined
 }
 
-function isMet(model: Model, condition: TransactionCondition, token: Token): boolean {
+/** Whether all ranges are as expected. Refuses if the limit comes before the first difference. */
+function compareRanges(model: Model, conditions: readonly RangeCondition[], token: Token): boolean | Refused {
+  const { listedKeys: limit, rangeKeyBytes } = model.limits
+  const scanned: string[] = []
+  for (const condition of conditions) {
+    const found = findStore(model, token, condition.store)
+    if (found === undefined) return false
+    const revisions: number[] = []
+    for (const key of keysIn(found, condition).sort()) {
+      if (scanned.push(key) > limit || scanned.join('').length > rangeKeyBytes)
+        return { type: 'refused', code: 'range-too-large', limit, field: 'if' }
+      const record = liveRecord(model, found.store, key)
+      if (record !== undefined) revisions.push(record.revision)
+      if (revisions.length > condition.count || Math.max(...revisions) > condition.maxRevision) return false
+    }
+    if (revisions.length < condition.count) return false
+  }
+  return true
+}
+
+function isMet(model: Model, condition: KeyCondition, token: Token): boolean {
   const found = findStore(model, token, condition.store)
   const present = found && liveRecord(model, found.store, found.within + text(condition.key))
   if (condition.type === 'revision') return (present?.revision ?? 0) === condition.revision

@@ -419,12 +419,15 @@ export class CommandSource {
     return bytes(this.#random.pick(['', '', ...folders]))
   }
 
-  #deleteRange(): Command {
+  #bounds(): { readonly prefix: Buffer; readonly start?: Buffer; readonly end?: Buffer } {
     const [start, end] = [this.#key(), this.#key()].sort(Buffer.compare)
-    const bounds =
-      start && end && this.#random.happens(0.3)
-        ? { prefix: bytes(''), start, end }
-        : { prefix: this.#prefix() }
+    return start && end && this.#random.happens(0.3)
+      ? { prefix: bytes(''), start, end }
+      : { prefix: this.#prefix() }
+  }
+
+  #deleteRange(): Command {
+    const bounds = this.#bounds()
     return { type: 'deleteRange', ...this.#client(), ...bounds, ...this.#rangeLimit() }
   }
 
@@ -437,7 +440,24 @@ export class CommandSource {
     return Array.from({ length: this.#random.below(max + 1) }, draw)
   }
 
-  #transaction(): Command {
+  /** Draws a condition from a listing before this entry, so that it is often met, but sometimes fails. */
+  async #rangeCondition(store: string): Promise<TransactionCondition> {
+    const random = this.#random
+    const bounds = this.#bounds()
+    const query = { ...bounds, store: this.#target.store, limit: 100, maxBytes: 2 ** 20 }
+    const { items } = await this.#target.state().reads.list(query)
+    const newest = Math.max(0, ...items.map(({ revision }) => revision))
+    const count = Math.max(0, items.length + random.pick([0, 0, 0, 0, 1, -1]))
+    return {
+      type: 'range',
+      store,
+      ...bounds,
+      count,
+      maxRevision: Math.max(0, newest + random.pick([0, 0, 0, 2, -1])),
+    }
+  }
+
+  async #transaction(): Promise<Command> {
     const random = this.#random
     const { store, ...by } = this.#client()
     // Deletes would otherwise keep the stores too empty to reach a limit.
@@ -478,12 +498,11 @@ export class CommandSource {
         ? { type, store, key: this.#key() }
         : this.#write(type, store, by.token)
     }
+    const conditions = this.#drawList(1, condition)
+    if (supports(this.#target.state().commandVersion, 'rangeConditions'))
+      while (conditions.length < 3 && random.happens(0.4)) conditions.push(await this.#rangeCondition(store))
     return {
-      ...transaction(
-        this.#drawList(1, condition),
-        this.#drawList(5, operation),
-        this.#drawList(3, operation),
-      ),
+      ...transaction(conditions, this.#drawList(5, operation), this.#drawList(3, operation)),
       ...this.#rangeLimit(),
       ...by,
     }

@@ -210,6 +210,20 @@ const keyRows = {
     ...readThroughLog((state) => transaction({ conditions: onLarge(state, { value: 'eA==' }) })),
     grows: ['bytes'],
   },
+  // The ranges overlap, and have as many keys together as one transaction may check.
+  'transaction that checks ranges': {
+    ...post(
+      '/v1/transactions',
+      ({ sizes }) => {
+        const count = sizes.scriptKeys / 10
+        const range = { store: 'small', prefix: 'k/', end: smallKey(count), count, maxRevision: 2 ** 48 - 1 }
+        return transaction({ conditions: times(10, () => range) })
+      },
+      reader,
+    ),
+    grows: all,
+    waitsForAdmission: true,
+  },
   'transaction of gets without the log': {
     ...post(
       '/v1/transactions',

@@ -87,6 +87,7 @@ export const ofStore = {
     revision: 'transaction of heads',
     exists: 'transaction of heads',
     value: 'transaction that compares values',
+    range: 'transaction that checks ranges',
   } satisfies RowOf<TransactionCondition['type']>,
   reads: {
     token: 'status of the node',

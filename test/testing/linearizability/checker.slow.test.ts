@@ -64,6 +64,33 @@ it('the linearizability checker accepts a read of a value whose write had an unk
   expect(verdict.type).toBe('linearizable')
 })
 
+describe('the linearizability checker, given a transaction that checks a range', () => {
+  const checking = (count: number, maxVersion: number): Operation => ({
+    type: 'transaction',
+    steps: [{ type: 'set', key: 'result', value: '1' }],
+    range: { keys: ['k', 'other'], count, maxVersion },
+  })
+  const insert: Operation = { type: 'set', key: 'other', value: '2' }
+  const inserted = call(2, 3, insert, { type: 'written', version: 2 })
+  const [met, declined]: [Result, Result] = [{ type: 'done', results: [written] }, { type: 'declined' }]
+
+  it.each([
+    ['accepts an unchanged range', [], met, true],
+    ['finds a refusal without a change', [], declined, false],
+    ['accepts a refusal after an insert', [inserted], declined, true],
+    ['finds a phantom', [inserted], met, false],
+    ['finds a phantom that has replaced a key', [inserted, call(4, 5, remove, deleted)], met, false],
+    ['finds an overlooked change', [call(2, 3, set('2'), written)], met, false],
+    ['finds an overlooked delete', [call(2, 3, remove, deleted)], met, false],
+    ['accepts a concurrent insert', [{ ...inserted, returnedAt: 9 }], met, true],
+    ['accepts a refusal after an insert of unknown outcome', [maybe(2, insert)], declined, true],
+  ])('%s', (_, changes, result, isLegal) => {
+    const first = call(0, 1, set('1'), { type: 'written', version: 1 })
+    const calls = [first, ...changes, call(6, 7, checking(1, 1), result)]
+    expect(checkLinearizability(keyValueModel, calls).type === 'linearizable').toBe(isLegal)
+  })
+})
+
 it("the linearizability checker lets a TTL renewal change a key's version only in a store that keeps history", () => {
   const after = (touched: Known, version: number) =>
     checkLinearizability(keyValueModel, [

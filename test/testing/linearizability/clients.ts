@@ -69,9 +69,9 @@ async function perform(
 /** Converts a write operation of the model into a change for the cluster. */
 export function changeOf(operation: Write): Change {
   if (operation.type === 'transaction') {
-    const { steps, when } = operation
+    const { steps, when, range } = operation
     const guard = when === undefined ? {} : { when: { key: when.key, condition: asStored(when.condition) } }
-    return { type: 'transaction', steps, ...guard }
+    return { type: 'transaction', steps, range, ...guard }
   }
   if (operation.type !== 'set' && operation.type !== 'delete') return operation
   const { condition, ...change } = operation
@@ -178,6 +178,8 @@ export type ClientBehaviour = {
   readonly withHistory?: boolean
   /** Whether the clients sometimes change two or three keys in one transaction. */
   readonly transactions?: boolean
+  /** Whether some transactions check the range of the first two keys. No other key may lie between these. */
+  readonly ranges?: boolean
 }
 
 /**
@@ -254,7 +256,7 @@ export function choose(
 /** Picks a random transaction on two or three keys. */
 function chooseSeveral(
   random: Random,
-  { keys, counters = [] }: ClientBehaviour,
+  { keys, counters = [], ranges = false }: ClientBehaviour,
   { value, seen }: { readonly value: string; readonly seen: ReadonlyMap<string, number> },
 ): Transaction {
   // Transactions always use the same three keys, because a history is harder to check the more keys its calls
@@ -267,6 +269,15 @@ function chooseSeveral(
     if (draw < 0.25) return { type: 'get', key }
     return draw < 0.8 ? { type: 'set', key, value: `${value}-${key}` } : { type: 'delete', key }
   })
+  if (ranges && random.happens(0.4)) {
+    // The highest version that the client has seen is recent, so that often just one key is too new.
+    const maxVersion = Math.max(0, ...seen.values())
+    return {
+      type: 'transaction',
+      steps,
+      range: { keys: keys.slice(0, 2), count: random.below(3), maxVersion },
+    }
+  }
   if (random.happens(0.5)) return { type: 'transaction', steps }
   const key = random.pick(keys.slice(0, 2))
   const version = seen.get(key)

@@ -85,6 +85,7 @@ class Client {
       counters: [],
       ttls: [],
       transactions: false,
+      ranges: false,
       withHistory: false,
       ...options,
     }

@@ -2,7 +2,14 @@
 // any operation fails.
 
 import assert from 'node:assert/strict'
-import type { Command, Condition, Operation, TransactionCondition } from '../../model/commands.ts'
+import {
+  type Command,
+  type Condition,
+  isRangeCondition,
+  keyOrPrefixOf,
+  type Operation,
+  type TransactionCondition,
+} from '../../model/commands.ts'
 import { permits, permitsOperation } from '../../model/grants.ts'
 import {
   type CurrentRecord,
@@ -48,6 +55,8 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
   const { partLocations } = fetchedRows
   assert(partLocations !== undefined, 'A transaction must be fetched before it is decided')
   if (partLocations.conditions.includes(undefined)) return refused('no-such-store')
+  if (fetchedRows.rangeComparison === 'too-large')
+    return refused('range-too-large', { limit: state.limits.listedKeys, field: 'if' })
   const succeeded = areConditionsMet(transaction, state, fetchedRows)
   const branch = succeeded ? then : elseBranch
   const locations = succeeded ? partLocations.onSuccess : partLocations.onFailure
@@ -100,19 +109,31 @@ export function permitsBranches(principal: Principal, { then, else: elseBranch }
 }
 
 function permitsConditions(principal: Principal, conditions: readonly TransactionCondition[]): boolean {
-  return conditions.every(({ store, key }) => permits(principal, { store, access: 'read', within: key }))
+  return conditions.every((condition) =>
+    permits(principal, { store: condition.store, access: 'read', within: keyOrPrefixOf(condition) }),
+  )
 }
 
-/**
- * Whether all conditions are met, so that the branch `then` runs. `records` has the records that the
- * conditions name.
- */
+type FetchedConditions = Pick<FetchedRows, 'records' | 'partLocations' | 'rangeComparison'>
+
+/** Whether all conditions are met, so that the branch `then` runs. */
 export function areConditionsMet(
   transaction: Transaction,
   readContext: ReadContext,
-  { records, partLocations }: Pick<FetchedRows, 'records' | 'partLocations'>,
+  fetched: FetchedConditions,
+): boolean {
+  // Ranges are compared only after all conditions on keys were met.
+  if (transaction.if.some(isRangeCondition)) return fetched.rangeComparison === 'met'
+  return areKeyConditionsMet(transaction, readContext, fetched)
+}
+
+export function areKeyConditionsMet(
+  transaction: Transaction,
+  readContext: ReadContext,
+  { records, partLocations }: FetchedConditions,
 ): boolean {
   return transaction.if.every((condition, at) => {
+    if (isRangeCondition(condition)) return true
     const location = partLocations?.conditions[at]
     return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
   })

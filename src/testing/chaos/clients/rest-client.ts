@@ -2,7 +2,15 @@
 // that the API's contract does not permit.
 
 import { TrivetError } from '../../../protocol/errors.ts'
-import { type Client, check, connect, op, type Store, type TransactionCondition } from '../../../sdk/index.ts'
+import {
+  type Client,
+  check,
+  connect,
+  op,
+  type RangeCondition,
+  type Store,
+  type TransactionCondition,
+} from '../../../sdk/index.ts'
 import type { DeleteOperation, GetOperation, SetOperation } from '../../../sdk/model/operations.ts'
 import type {
   KeyResult,
@@ -286,11 +294,11 @@ async function runKeyCall(store: Store, operation: KeyCall, maxStale: number | u
   return { type: 'deleted', version: revision, existed: deleted }
 }
 
-async function runTransaction(client: Client, { steps, when }: Transaction): Promise<Result> {
+async function runTransaction(client: Client, { steps, when, range }: Transaction): Promise<Result> {
   const conditions = when === undefined ? [] : [transactionConditionOf(when)]
   const outcome = await client
     .transaction()
-    .if(...conditions)
+    .if(...conditions, ...(range === undefined ? [] : [rangeConditionOf(range)]))
     .onSuccess(...steps.map(operationOf))
     .commit()
   if (!outcome.succeeded) return { type: 'declined' }
@@ -320,6 +328,10 @@ async function runTransaction(client: Client, { steps, when }: Transaction): Pro
 function transactionConditionOf({ key, condition }: NonNullable<Transaction['when']>): TransactionCondition {
   if (condition.type === 'version') return check.revision(storeName, key, condition.version)
   return condition.type === 'absent' ? check.absent(storeName, key) : check.exists(storeName, key)
+}
+
+function rangeConditionOf({ keys, count, maxVersion }: NonNullable<Transaction['range']>): RangeCondition {
+  return check.range(storeName, { start: keys[0], end: `${keys.at(-1)}\0`, count, maxRevision: maxVersion })
 }
 
 function operationOf(step: TransactionStep): GetOperation | SetOperation | DeleteOperation {

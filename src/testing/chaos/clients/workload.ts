@@ -184,7 +184,13 @@ export class Workload {
         continue
       }
       if (sdkClient !== undefined && random.happens(0.15)) {
-        const transaction = chooseTransaction(random, { keySetIndex, newValue, seenVersions })
+        const transaction = random.happens(0.4)
+          ? chooseRangeTransaction(random, {
+              keySetIndex,
+              newValue,
+              revision: this.highestAcknowledgedRevision,
+            })
+          : chooseTransaction(random, { keySetIndex, newValue, seenVersions })
         const result = await this.#recordCall({ client, node: 'any', operation: transaction }, () =>
           sdkClient.execute(transaction),
         )
@@ -365,6 +371,32 @@ function chooseTransaction(
   const version = seenVersions.get(key)
   if (version === undefined || version === 0 || random.happens(0.4)) return { type: 'transaction', steps }
   return { type: 'transaction', steps, when: { key, condition: { type: 'version', version } } }
+}
+
+/**
+ * Picks a transaction that checks a range of two keys, and writes one of them. The condition has a revision
+ * shortly before `revision`, so that often just one key is too new.
+ */
+function chooseRangeTransaction(
+  random: Random,
+  {
+    keySetIndex,
+    newValue,
+    revision,
+  }: { readonly keySetIndex: number; readonly newValue: ValueGenerator; readonly revision: number },
+): Transaction {
+  const keySet = keySetAt(keySetIndex)
+  const first = random.below(keySet.length - 1)
+  const keys = keySet.slice(first, first + 2)
+  return {
+    type: 'transaction',
+    steps: [{ type: 'set', key: random.pick(keys), value: newValue() }],
+    range: {
+      keys,
+      count: random.pick([0, 1, 1, 2, 2]),
+      maxVersion: Math.max(0, revision - random.below(30)),
+    },
+  }
 }
 
 /**

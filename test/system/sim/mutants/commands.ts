@@ -1,8 +1,33 @@
-// Planted bugs in deduplication, scripts, overload, expiry, leases and quotas.
+// Planted bugs in range conditions, deduplication, scripts, overload, expiry, leases and quotas.
 
 import { type Mutant, mutantOf, withFaults, withScripts } from './mutant.ts'
 
+const withRanges = withFaults(['transfer'], {
+  keys: ['a', 'b'],
+  ttls: [20, 60, 200],
+  transactions: true,
+  tenants: false,
+  clients: 1,
+  retryingClients: { session: 2, key: 1 },
+})
+
 export const commands: readonly Mutant[] = [
+  // ── range conditions ───────────────────────────────────────────────────────────────────────────────────────────
+  mutantOf(
+    'overlooks a key that was inserted into a checked range',
+    'store/apply/range-scan.ts',
+    'return metadata.revision <= maxRevision && ++liveKeys <= count',
+    'return metadata.revision > maxRevision || ++liveKeys <= count',
+    withRanges,
+  ),
+  mutantOf(
+    'counts an expired key in a checked range',
+    'store/apply/range-scan.ts',
+    'if (isExpired(metadata, expiryCutoff)) return true',
+    '',
+    withRanges,
+  ),
+
   // ── deduplication ──────────────────────────────────────────────────────────────────────────────────────────────
   mutantOf(
     'applies a command twice that came twice',
