@@ -17,8 +17,8 @@ const storeOf = (cluster: Cluster, name?: string, timeout = '30s') =>
   cluster.client(name, { timeout }).store('default')
 
 /** Sends one request to a node, without retries. */
-const send = ({ endpoints, nodes, token }: Cluster, node: string, init: RequestInit = {}) =>
-  fetch(`${endpoints[nodes.indexOf(node)]}/v1/stores/default/keys/k`, {
+const send = ({ endpoints, nodes, token }: Cluster, node: string, init: RequestInit = {}, query = '') =>
+  fetch(`${endpoints[nodes.indexOf(node)]}/v1/stores/default/keys/k${query}`, {
     ...init,
     headers: { authorization: `Bearer ${token}` },
   })
@@ -148,6 +148,16 @@ describe.each<[string, Mode]>([
     expect(() => escaped?.heal()).toThrow(/only inside the run|is closed/)
   })
 })
+
+it('a test cluster is ready only when every node has a write that a follower has answered (rule 40)', () =>
+  simulate({}, async (cluster) => {
+    const leader = await cluster.leader()
+    const [near = '', far = ''] = cluster.nodes.filter((node) => node !== leader)
+    cluster.delay(leader, '50ms')
+    await send(cluster, near, { method: 'PUT', body: 'v' })
+    await cluster.ready()
+    expect((await send(cluster, far, {}, '?consistency=stale')).status).toBe(200)
+  }))
 
 describe('startCluster', () => {
   it('Redis clients of the test cluster see its time jumps and dropped responses, and a second cluster is unaffected', async () => {
