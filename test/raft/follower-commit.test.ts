@@ -85,6 +85,22 @@ describe('a leader announces its saves (rule 40)', () => {
     expect(announced).toEqual([])
   })
 
+  it('not before an entry of its term is committed, because deferred reads wait only for the commit index', () => {
+    const { cluster, announced } = setUp()
+    cluster.transfer('a', 'b')
+    deliverAll(cluster, 'a', 'b')
+    cluster.finishSave('b')
+    deliverAll(cluster, 'b', 'c')
+    cluster.finishSave('c')
+    deliverAll(cluster, 'c', 'b')
+    // c acknowledges only the entries of the last term.
+    cluster.inject({ type: 'appended', from: 'c', to: 'b', term: 3, matchIndex: 2 })
+    cluster.propose('b', bytes('one'), ['c'])
+    cluster.finishSave('b')
+    cluster.finishSave('b')
+    expect([cluster.raft('b').progress?.get('c')?.state, announced]).toEqual(['replicate', []])
+  })
+
   it('not after it has removed itself', () => {
     const { cluster, announced, writeAt } = setUp('abcd')
     cluster.change('a', { members: cluster.configurationOf('a').members.slice(1) })
@@ -204,6 +220,44 @@ describe('a read (rule 40)', () => {
     deliverAll(cluster, 'a', 'c')
     expect(reads).toEqual([3])
     expect(announced).toEqual(['3 to b', '3 to c'])
+  })
+
+  it('waits for the highest announced index, also at the leader and after a lower announcement', () => {
+    const { cluster, announced, reads, writeAt } = setUp('abc', { tuning: { windowBytes: 1 } })
+    writeAt('b')
+    deliverAll(cluster, 'a', 'b')
+    cluster.finishSave('b')
+    deliverAll(cluster, 'b', 'a')
+    writeAt('b')
+    // The window of c is full, so the leader has sent it only entry 3.
+    for (const id of ['c', 'c', 'a']) {
+      cluster.read(id)
+      deliverAll(cluster, 'c', 'a')
+    }
+    deliverAll(cluster, 'a', 'c')
+    deliverAll(cluster, 'c', 'a')
+    expect(announced).toEqual(['3 to b', '4 to b', '3 to c'])
+    expect(reads).toEqual([4, 4, 4])
+  })
+
+  it('keeps the term of its confirmation when the response arrives in a later term', () => {
+    const { cluster, reads, writeAt } = setUp()
+    writeAt('b')
+    cluster.read('c')
+    cluster.deliver('c', 'a')
+    cluster.inject({ type: 'heartbeatAnswer', from: 'b', to: 'c', term: 3, round: 0 })
+    // The observer checks that the leader of the read's term has announced its index.
+    deliverAll(cluster, 'a', 'c')
+    expect(reads).toEqual([3])
+  })
+
+  it('at a learner gets the commit of the announced index without waiting for a tick', () => {
+    const { cluster, commitIndexOf, writeAt } = setUp('abcd', { learners: ['d'] })
+    writeAt('b')
+    cluster.read('d')
+    cluster.deliver('d', 'a')
+    cluster.settle()
+    expect(commitIndexOf('d')).toBe(3)
   })
 
   it('does not wait for a write that was not announced', () => {

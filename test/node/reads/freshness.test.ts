@@ -7,9 +7,9 @@ import { realClock } from '../../../src/runtime/clock.ts'
 
 const deadline = Number.POSITIVE_INFINITY
 
-/** Creates a read barrier whose first ReadIndex request was sent at time 0. */
 const at = (index: number, term = 1) => ({ index, term })
 
+/** Creates a read barrier whose first ReadIndex request was sent at time 0. */
 function setUp() {
   const clock = { now: 0, wallOffset: 0 }
   const barrier = new ReadBarrier({
