@@ -2,14 +2,20 @@
 // and releases its locks.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { anySignal } from './runtime.ts'
+import { anySignal, captureAsyncContext, hasIsolatedRequests, type RunInContext } from './runtime.ts'
 
-type Cleanup = (reason: TrivetError) => Promise<unknown>
+/**
+ * `runAsOwner` runs a request in the async context that has registered the cleanup, because a `token` function
+ * may need that context, and `close` is usually called outside it.
+ */
+type Cleanup = (reason: TrivetError, runAsOwner: RunInContext) => Promise<unknown>
+
+type BoundCleanup = (reason: TrivetError) => Promise<unknown>
 
 export class LifecycleScope {
   readonly #aborter = new AbortController()
   readonly #parent: LifecycleScope | undefined
-  readonly #cleanups = new Set<Cleanup>()
+  readonly #cleanups = new Set<BoundCleanup>()
   /**
    * Combines this scope's abort signal with the parent's. It is created only when it is first read, because
    * the parent's signal keeps a reference to it, and most store handles never need it.
@@ -41,7 +47,13 @@ export class LifecycleScope {
    * unregisters it.
    */
   onClose(cleanup: Cleanup): () => void {
-    const removeFromParent = this.#parent?.onClose(cleanup)
+    // In Cloudflare Workers the context may have ended with its request, and would then never run the cleanup.
+    const runAsOwner: RunInContext = hasIsolatedRequests ? (run) => run() : captureAsyncContext()
+    return this.#add((reason) => cleanup(reason, runAsOwner))
+  }
+
+  #add(cleanup: BoundCleanup): () => void {
+    const removeFromParent = this.#parent === undefined ? undefined : this.#parent.#add(cleanup)
     this.#cleanups.add(cleanup)
     return () => {
       this.#cleanups.delete(cleanup)

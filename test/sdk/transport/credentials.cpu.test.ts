@@ -58,6 +58,20 @@ describe.each([
   ['returns', ofUser],
   ['resolves with', () => delay(1).then(ofUser)],
 ])("a client shared by several users, whose token function %s the current user's secret", (_, token) => {
+  it("releases each user's locks, leases and registrations when it is closed outside their requests", () =>
+    withTokens(async ({ admin, mint, clientOf }) => {
+      const client = clientOf(token)
+      const store = client.store('default')
+      for (const name of ['ann', 'bob'])
+        await user.run(await mint(name, `${name}/`), async () => {
+          await store.lock(`${name}/job`, { ttl: '1h' })
+          await store.register(`${name}/address`, '', { ttl: '1h' })
+          await store.set(`${name}/leased`, '', { lease: await client.lease('1h') })
+        })
+      await client.close()
+      expect(await Array.fromAsync(admin.store('default').getKeys())).toEqual([])
+    }))
+
   it('sends each call, and each retry, with the secret of the user who made the call', () =>
     withTokens(async ({ mint, clientOf, paths, losses }) => {
       const ann = await mint('ann', 'ann/')
