@@ -1,4 +1,4 @@
-// Tests the package `trivet-sdk` in each supported environment: Node 20, Bun, Deno, Jest, TypeScript with
+// Tests the package `trivet-sdk` in each supported environment: Node 22, Bun, Deno, Jest, TypeScript with
 // CommonJS, and Cloudflare's workerd.
 
 import { globSync } from 'node:fs'
@@ -96,17 +96,17 @@ it('the SDK package has no dependencies, is under 2 MiB, includes types, and tal
 })
 
 describe('inside its hosts', () => {
-  let node20: string
+  let node22: string
   beforeAll(async () => {
     await install(cwd, 'hosts')
-    node20 = join(await installNode('20.19.0', join(cwd, 'node20')), 'node')
+    node22 = join(await installNode('22.12.0', join(cwd, 'node22')), 'node')
   }, 900_000)
 
   it.each(['(name) => import(name)', 'require'])(
-    'the SDK package runs on Node 20, loaded by %s',
+    'the SDK package runs on Node 22, loaded by %s',
     async (load) => {
       await writeFiles(cwd, { 'program.js': `${program(load)}main().then(console.log)` })
-      expect(await run(node20, ['--no-experimental-require-module', 'program.js'], { cwd })).toBe(
+      expect(await run(node22, ['--no-experimental-require-module', 'program.js'], { cwd })).toBe(
         `${printed}\n`,
       )
     },

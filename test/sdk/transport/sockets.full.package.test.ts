@@ -11,7 +11,7 @@ import { startProcessCluster } from '../../support/process-cluster.ts'
 import { runHttp2Application } from './http2-front-end.ts'
 
 /** 24.18.1 stands for the versions whose HTTP client can crash a slow reader. */
-const versions = ['20.16.0', '22.18.0', '24.18.1', '24.24.0', process.versions.node]
+const versions = ['22.18.0', '24.18.1', '24.24.0', process.versions.node]
 
 const cwd = await mkdtemp(join(tmpdir(), 'trivet-sockets-'))
 afterAll(() => rm(cwd, { recursive: true, force: true }))
