@@ -264,6 +264,7 @@ describe('a change of single grants', () => {
         'a wider grant',
       ],
       [
+        // @ts-expect-error: the types refuse it too
         () => admin.updateToken('owner', { addStores: [{ store: 'other', prefix: undefined }] }),
         'is undefined',
       ],

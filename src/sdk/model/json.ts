@@ -42,7 +42,8 @@ function toSafeNumber(key: string, integer: bigint): number {
  * its fields. An empty one is refused too, so that the mistake shows in the first test. The value must have no cycle.
  */
 export function refuseHiddenContents(key: string, value: unknown): void {
-  if (typeof value !== 'object' || value === null) return
+  // A program stores an error only on its rare path, so no first test would show a refusal.
+  if (typeof value !== 'object' || value === null || isInstance(value, 'Error')) return
   const json: unknown = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
   if (typeof json !== 'object' || json === null || ArrayBuffer.isView(json)) return
   const parts: readonly unknown[] = Array.isArray(json) ? json : Object.values(json)

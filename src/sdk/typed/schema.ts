@@ -1,6 +1,7 @@
 // Checks JSON values with any library that implements Standard Schema.
 
 import { messageOf } from '../../protocol/errors.ts'
+import { comparableJsonOf, differenceOf, type ValuePath } from './parts.ts'
 
 /** The part of Standard Schema (standardschema.dev, version 1) that the SDK uses. */
 export type StandardSchema<Input = unknown, Output = Input> = {
@@ -19,6 +20,9 @@ export type SchemaIssue = {
   readonly message: string
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
+
+/** The JSON to store, and the output that a later read of that JSON returns. */
+export type EncodedValue<Output> = { readonly jsonText: string; readonly value: Output }
 
 /** Thrown when a value does not match its schema, in a write or in a read of a stored value. */
 export class SchemaError extends TypeError {
@@ -79,7 +83,35 @@ export async function unreadableValueError(
   return new SchemaError(key, [...issues, { message }])
 }
 
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const pathSegments = path.map((segment) => String(typeof segment === 'object' ? segment.key : segment))
-  return pathSegments.length === 0 ? message : `${pathSegments.join('.')}: ${message}`
+/** Runs the schema on a value that the SDK has made up. A transform that throws for that value has rejected it. */
+export async function trialRun(schema: StandardSchema, value: unknown): Promise<SchemaResult<unknown>> {
+  try {
+    return await schema['~standard'].validate(value)
+  } catch (error) {
+    return { issues: [{ message: messageOf(error) }] }
+  }
+}
+
+/**
+ * The first path at which `output` differs from the output of the encoded value. A part that differs at each
+ * run, such as a random default, does not count.
+ */
+export async function changeOfOutput(
+  schema: StandardSchema,
+  encoded: EncodedValue<unknown>,
+  output: unknown,
+): Promise<ValuePath | undefined> {
+  if (comparableJsonOf(output) === undefined) return []
+  if (differenceOf(encoded.value, output) === undefined) return undefined
+  const again = await schema['~standard'].validate(JSON.parse(encoded.jsonText))
+  return differenceOf(encoded.value, output, again.issues === undefined ? again.value : encoded.value)
+}
+
+export function pathOfIssue({ path = [] }: SchemaIssue): ValuePath {
+  return Array.from(path, (segment) => String(typeof segment === 'object' ? segment.key : segment))
+}
+
+function issueText(issue: SchemaIssue): string {
+  const path = pathOfIssue(issue)
+  return path.length === 0 ? issue.message : `${path.join('.')}: ${issue.message}`
 }

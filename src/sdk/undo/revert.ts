@@ -23,7 +23,7 @@ export async function revert(
     prefix,
     all,
     to,
-    by,
+    ...(by !== undefined && { by }),
     includeMinted,
     asOf,
     includeExpired,

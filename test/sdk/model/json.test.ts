@@ -53,3 +53,12 @@ it('empty objects, and collections that have toJSON, are stored', async () => {
     expect(await store.getText('k')).toBe(JSON.stringify(value))
   }
 })
+
+it('an error is stored with its fields, even if one of them has hidden contents', async () => {
+  const error = Object.assign(new Error('429'), { status: 429, headers: new Headers({ 'retry-after': '1' }) })
+  for (const write of writes) {
+    await store.delete('k')
+    await write({ state: 'failed', error })
+    expect(await store.getJson('k')).toEqual({ state: 'failed', error: { status: 429, headers: {} } })
+  }
+})
