@@ -11,6 +11,7 @@ type Context = {
   readonly leases: ReadonlyMap<string, { readonly owner: string }>
   readonly time: number
   readonly revision: number
+  readonly version: number
 }
 
 const actions: Partial<Record<Command['type'], string>> = {
@@ -42,12 +43,17 @@ export class AuditModel {
   }
 
   /** Adds the audit entries for a command. `tokens` and `leases` are the state before the command. */
-  addEntries(command: Command, outcome: Outcome, { tokens, leases, time, revision }: Context): void {
+  addEntries(command: Command, outcome: Outcome, { tokens, leases, time, revision, version }: Context): void {
     const token = tokens.find(({ hash }) => 'token' in command && hash === command.token)
     if (token === undefined || outcome.replayed || ['refused', 'conflict'].includes(outcome.type)) return
     const isForeign =
       command.type === 'revokeLease' && leases.get(command.lease)?.owner !== (token.identity ?? token.name)
-    for (const action of isForeign ? ['lease-revoke'] : actionsOf(command, outcome))
+    const isBulkDeleteByAdmin =
+      version >= 12 &&
+      token.principal.type === 'admin' &&
+      outcome.type === 'leaseRevoked' &&
+      outcome.deleted > 0
+    for (const action of isForeign || isBulkDeleteByAdmin ? ['lease-revoke'] : actionsOf(command, outcome))
       this.entries.unshift({ id: this.entries.length + 1, time, revision, token: token.name, action })
   }
 }

@@ -120,6 +120,7 @@ export class Model {
           leases,
           time: this.time,
           revision: this.revision,
+          version: this.version,
         })
       answers.push({ id: { peer, incarnation, number }, outcome })
     }

@@ -59,6 +59,29 @@ describe('the audit log (rule 35)', () => {
     ])
   })
 
+  it.each([
+    { owner: 'admin', keys: ['cart/1'], commandVersion: 12, entryCount: 1 },
+    { owner: 'admin', keys: ['cart/1'], commandVersion: 11, entryCount: 0 },
+    { owner: 'admin', keys: [], commandVersion: 12, entryCount: 0 },
+    { owner: 'cart', keys: ['cart/1'], commandVersion: 12, entryCount: 0 },
+  ] as const)(
+    'has $entryCount entries if $owner revokes its own lease with the keys $keys in version $commandVersion',
+    async ({ owner, keys, commandVersion, entryCount }) => {
+      await using testStates = new TestStates()
+      const machine = await testStates.open(new MemoryState(), {
+        bootstrapRecord: { ...bootstrapRecord, commandVersion },
+      })
+      const lease = 'a'.repeat(32)
+      const token = tokens[owner].hash
+      await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 })
+      for (const key of keys) await machine.run({ ...set(key, 'v', { token }), ttl: { lease } } as Command)
+      await machine.run({ type: 'revokeLease', token, lease })
+      expect(machine.state.catalog.audit({}).entries).toMatchObject(
+        Array(entryCount).fill({ action: 'lease-revoke', details: { lease, owner, deleted: 1 } }),
+      )
+    },
+  )
+
   it('keeps the row format of audit entries, because members compare the rows', async () => {
     await using testStates = new TestStates()
     const level = new MemoryState()
