@@ -44,7 +44,7 @@ export function tokenChangeMessages(name: string, { principal }: Token): Message
     'not-found': `There is no token ${name}`,
     'access-denied':
       principal.type === 'admin'
-        ? `${name} is the last admin token: create another one first`
+        ? `${name} is the last admin token, or the last one that never expires: first create another admin token without an expiry`
         : `This token has not minted ${name}`,
     ...permissionMessages(name),
     'invalid-request': `The token ${name} belongs to a login, and follows its rule: revoke the token, or change the rule`,

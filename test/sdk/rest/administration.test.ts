@@ -69,6 +69,13 @@ it('revokes and rotates tokens', async () => {
   expect((await client.tokens()).map(({ name }) => name)).not.toContain('web')
 })
 
+it('takes an overlap of zero for none, and names the field of an invalid overlap', async () => {
+  await client.mintToken({ name: 'till', stores: ['default'] })
+  for (const overlap of ['0s', 0])
+    expect((await client.rotateToken('till', { overlap })).expires).toBeUndefined()
+  await expect(client.rotateToken('till', { overlap: 'soon' })).rejects.toMatchObject({ field: 'overlap' })
+})
+
 const isRotation = ({ path }: { readonly path: string }): boolean => path.endsWith('/rotate')
 
 it('rotates a token once and returns its secret, even if the first response is lost', async () => {
