@@ -6,7 +6,7 @@ import { TrivetError } from '../sdk/index.ts'
 import { generateSecret } from '../sdk/rest/administration.ts'
 import { errorMessage } from './format.ts'
 import { rotateOwnSecret } from './session.ts'
-import { type LoginLink, tabLogin, updateTabLogin, useTabLogin } from './tab-login.ts'
+import { beginLogin, type LoginLink, tabLogin, updateTabLogin, useTabLogin } from './tab-login.ts'
 import { requestTokenFromOtherTabs, takeSecretFromUrl } from './token.ts'
 
 const usedLinkText =
@@ -43,7 +43,7 @@ async function redeem({ secret, nextSecret }: LoginLink, onFailure: (text: strin
   const isWanted = () => tabLogin().link?.nextSecret === nextSecret
   try {
     await rotateOwnSecret({ secret, nextSecret })
-    if (isWanted()) updateTabLogin({ token: nextSecret, link: undefined })
+    if (isWanted()) beginLogin(nextSecret)
   } catch (error) {
     if (!isWanted()) return
     const isUsed = error instanceof TrivetError && error.code === 'unauthenticated'

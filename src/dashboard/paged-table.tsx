@@ -20,7 +20,7 @@ export function PagedTable<Row>({
 }) {
   const [filter, setFilter] = useState('')
   const [requestedPage, setRequestedPage] = useState(0)
-  const matches = createNameMatcher(filter)
+  const matches = createNameMatcher(filter.trim())
   const matchingRows = filter === '' ? rows : rows.filter((row) => searchableTextsOf(row).some(matches))
   const lastPage = Math.max(0, Math.ceil(matchingRows.length / pageSize) - 1)
   const page = Math.min(requestedPage, lastPage)

@@ -105,7 +105,9 @@ async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<re
       ...sizesOf(name),
     }))
   }
-  return me.grants.map(({ store, prefix = '', access }) => ({
+  // A grant may name a store that does not exist.
+  const grants = me.grants.filter(({ store }) => storesByName.has(store))
+  return grants.map(({ store, prefix = '', access }) => ({
     store,
     prefix,
     historyFrom: storesByName.get(store)?.historyFrom,

@@ -48,15 +48,21 @@ export function navigateTo(page: PageName, ...urlParts: readonly string[]): void
   location.hash = hrefOf(page, ...urlParts)
 }
 
+/** Marks the entries of the browser's history that the tab has shown, to tell Back and Forward from a link. */
+const shownEntry = 'shown'
+history.replaceState(shownEntry, '')
+
 // A form that waits for its write stays on the screen, and an unsaved edit stays unless the user discards it.
 // The browser fires `hashchange` only after the URL has changed, so this listener restores the old URL.
 addEventListener('hashchange', (event) => {
   // A dialog that has just closed is still in the document.
   const isBusy = document.querySelector('form[aria-busy="true"]:not(dialog:not([open]) *)') !== null
-  if (!isBusy && !hasUnsavedEdit()) return
+  if (!isBusy && !hasUnsavedEdit()) return history.replaceState(shownEntry, '')
   event.stopImmediatePropagation()
-  history.replaceState(null, '', event.oldURL)
-  if (!isBusy) runAfterDiscardingEdit(() => location.assign(event.newURL))
+  // After Back, the current entry is an earlier page. It must stay, or the next Back would skip that page.
+  const isEarlierPage = history.state === shownEntry
+  history[isEarlierPage ? 'pushState' : 'replaceState'](shownEntry, '', event.oldURL)
+  if (!isBusy) runAfterDiscardingEdit(() => (isEarlierPage ? history.back() : location.assign(event.newURL)))
 })
 
 export function useRoute(): Route {

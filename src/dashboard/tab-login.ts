@@ -13,6 +13,8 @@ export type NewSecret = {
   readonly secret: string
   /** False until the cluster is known to accept the secret. */
   readonly isConfirmed: boolean
+  /** Whether the secret is for the token with which the tab is logged in. */
+  readonly isOwn: boolean
   readonly note?: string | undefined
 }
 
@@ -25,7 +27,7 @@ type TabLogin = {
   readonly token?: string | undefined
   /** Present until the cluster is known to have replaced the link's secret, or refuses it. */
   readonly link?: LoginLink | undefined
-  /** The secrets that the user has not marked as Done, the newest first. */
+  /** The secrets that the user has not marked as Done, the newest first. They end with the login. */
   readonly newSecrets: readonly NewSecret[]
 }
 
@@ -115,6 +117,22 @@ export function updateTabLogin(changes: Partial<Omit<TabLogin, 'mark'>>): void {
   if (tabLogin().mark === '') shared.setItem(markKey, randomMark())
   own.setItem(loginKey, JSON.stringify({ ...tabLogin(), ...changes }))
   notify()
+}
+
+/** Logs in with a token. The new secrets of another login end, because somebody else may be at the tab now. */
+export function beginLogin(token: string): void {
+  updateTabLogin({ token, link: undefined, ...(token !== tabLogin().token && { newSecrets: [] }) })
+}
+
+/**
+ * Ends the login of a token that the cluster has refused, unless the tab has gone on to a newer secret. If the tab
+ * has asked to rotate that token, the rotation may be the reason, so the login goes on with the new secret.
+ */
+export function forgetToken(token: string): void {
+  if (tabLogin().token !== token) return
+  const newSecrets = tabLogin().newSecrets.filter(({ secret }) => secret !== token)
+  const successor = newSecrets.find(({ isOwn, isConfirmed }) => isOwn && !isConfirmed)
+  updateTabLogin({ token: successor?.secret, newSecrets: successor === undefined ? [] : newSecrets })
 }
 
 /** Whether this tab has never been logged in. */

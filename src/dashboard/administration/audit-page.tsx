@@ -46,6 +46,7 @@ export function AuditPage({
   )
   const [byText, setByText] = useState(by)
   const [storeText, setStoreText] = useState(store)
+  const show = (newAction: string) => navigateTo('audit', newAction, byText.trim(), storeText.trim())
   return (
     <>
       <PageHeader
@@ -57,16 +58,13 @@ export function AuditPage({
           class="bar"
           onSubmit={(event) => {
             event.preventDefault()
-            if (byText === by && storeText === store && before === '') clusterPoller.refresh()
-            else navigateTo('audit', action, byText, storeText)
+            if (byText.trim() === by && storeText.trim() === store && before === '') clusterPoller.refresh()
+            else show(action)
           }}
         >
           <label>
             Action
-            <select
-              value={action}
-              onChange={({ currentTarget }) => navigateTo('audit', currentTarget.value, byText, storeText)}
-            >
+            <select value={action} onChange={({ currentTarget }) => show(currentTarget.value)}>
               <option value="">all</option>
               {auditActions.map((knownAction) => (
                 <option key={knownAction}>{knownAction}</option>

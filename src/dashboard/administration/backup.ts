@@ -2,13 +2,14 @@
 // `trivet backup` is the better tool.
 
 import { TrivetError } from '../../sdk/index.ts'
+import { checkBackup } from '../../sdk/undo/backup-reader.ts'
 import { baseUrl } from '../route.ts'
 import { saveFile } from '../save-file.ts'
 import type { Session } from '../session.ts'
 
 /**
  * Downloads a backup and saves it. `onProgress` gets the number of bytes so far. Rejects if the node refuses
- * the request, or if the stream is interrupted.
+ * the request, or if the backup is not whole.
  */
 export async function downloadBackup(
   { token, fetch }: Session,
@@ -37,6 +38,8 @@ export async function downloadBackup(
     // Collect the whole backup in a blob. That is safe even for a large backup, because browsers keep large
     // blobs on disk.
     file = await new Response(response.body.pipeThrough(byteCounter)).blob()
+    // The end of the stream proves nothing, because a proxy may end a cut response like a complete one.
+    await checkBackup(file, signal)
   } catch (cause) {
     signal.throwIfAborted()
     throw new TrivetError('deadline-exceeded', 'The download was interrupted and was not saved. Try again', {

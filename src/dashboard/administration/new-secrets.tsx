@@ -1,5 +1,5 @@
-// Makes the new secrets of tokens, and shows each until Done or Log out. They belong to the tab and not to a
-// page or a session, because no navigation, reload or refused token may lose the only copy.
+// Makes the new secrets of tokens, and shows each until Done or the end of the login. They belong to the tab's
+// login and not to a page or a session, because no navigation, reload or rotation may lose the only copy.
 
 import { useEffect, useRef } from 'preact/hooks'
 import { TrivetError } from '../../sdk/index.ts'
@@ -21,26 +21,31 @@ export async function issueSecret(
   send: (secret: string) => Promise<IssuedSecret>,
 ): Promise<void> {
   const secret = generateSecret()
-  const isLoggedOut = () => tabLogin().mark !== session.logoutMark
-  const show = (newSecret: NewSecret) =>
-    isLoggedOut() || updateTabLogin({ newSecrets: [newSecret, ...newSecretsExcept(secret)] })
-  show({ name, secret, isConfirmed: false })
+  const isOwn = name === session.me.principal.name
+  const { token, newSecrets } = tabLogin()
+  if (token !== session.token) throw new Error('This login has ended: log in again.')
+  updateTabLogin({ newSecrets: [{ name, secret, isOwn, isConfirmed: false }, ...newSecrets] })
   const issued = await send(secret).catch(async (error: unknown): Promise<IssuedSecret> => {
-    if (!(error instanceof TrivetError) || error.outcome === 'none') forgetNewSecret(secret)
+    if (!(error instanceof TrivetError) || error.outcome === 'none')
+      forgetNewSecrets((one) => one.secret === secret)
     // A retry cannot settle the rotation of the tab's own token, because the old secret may have ended.
     else if (await acceptsSecret(session, secret)) return { secret }
     throw error
   })
-  show({ name, ...issued, isConfirmed: true })
-  if (name === session.me.principal.name && !isLoggedOut()) updateTabLogin({ token: issued.secret })
+  confirmNewSecret(secret, issued)
+  if (isOwn && tabLogin().token === token) updateTabLogin({ token: issued.secret })
 }
 
-function newSecretsExcept(secret: string): readonly NewSecret[] {
-  return tabLogin().newSecrets.filter((newSecret) => newSecret.secret !== secret)
+/** Does nothing if the tab has no such secret, as after the end of its login. */
+export function confirmNewSecret(secret: string, issued?: IssuedSecret): void {
+  const newSecrets = tabLogin().newSecrets.map((one) =>
+    one.secret === secret ? { ...one, ...issued, isConfirmed: true } : one,
+  )
+  updateTabLogin({ newSecrets })
 }
 
-function forgetNewSecret(secret: string): void {
-  updateTabLogin({ newSecrets: newSecretsExcept(secret) })
+export function forgetNewSecrets(isUnwanted: (newSecret: NewSecret) => boolean): void {
+  updateTabLogin({ newSecrets: tabLogin().newSecrets.filter((one) => !isUnwanted(one)) })
 }
 
 export function NewSecrets() {
@@ -73,7 +78,7 @@ function SecretCard({
   readonly isReplaced: boolean
 }) {
   const close = (): void => {
-    forgetNewSecret(secret)
+    forgetNewSecrets((one) => one.secret === secret)
     const nextControl = document.getElementById('new-token') ?? document.getElementById('page')
     nextControl?.focus()
   }
@@ -85,7 +90,7 @@ function SecretCard({
       {isReplaced ? (
         <p class="warning">A newer secret has replaced it.</p>
       ) : isConfirmed ? (
-        <p>Copy it now: only this tab has it, until you choose Done or log out. {note}</p>
+        <p>Copy it now: only this tab has it, until you choose Done or your login ends. {note}</p>
       ) : (
         <p class="warning">
           The cluster has not confirmed the request, which may still take effect. Copy the secret, and try it.

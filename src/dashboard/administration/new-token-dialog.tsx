@@ -30,20 +30,20 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
   // Keeps the chosen store itself rather than its index, because the list of stores may change while the
   // dialog is open.
   const [chosenRoot, setChosenRoot] = useState<KeyTreeRoot>()
-  const [prefix, setPrefix] = useState('')
+  const [typedPrefix, setTypedPrefix] = useState<string>()
   const [mayWrite, setMayWrite] = useState(true)
   const [ttl, setTtl] = useState('90d')
   const [quotaDraft, setQuotaDraft] = useState(quotaDraftOf())
   const root = chosenRoot ?? roots[0]
+  const prefix = typedPrefix ?? root?.prefix ?? ''
   const takesQuota = kind === 'service' && mayWrite && root?.mayWrite !== false
   const buildPrincipal = (): NewPrincipal => {
     if (kind === 'admin') return { admin: true }
     if (kind === 'monitor') return { monitor: true }
     if (kind === 'backup') return { backup: true }
     if (root === undefined) throw new Error('There is no store to grant: create one first.')
-    const fullPrefix = root.prefix + prefix
     const access = mayWrite && root.mayWrite ? 'read-write' : 'read'
-    return { stores: [{ store: root.store, access, ...(fullPrefix !== '' && { prefix: fullPrefix }) }] }
+    return { stores: [{ store: root.store, access, ...(prefix !== '' && { prefix }) }] }
   }
   return (
     <Confirmation
@@ -76,7 +76,11 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
               value={roots.findIndex(
                 (candidateRoot) => root !== undefined && isSameRoot(candidateRoot, root),
               )}
-              onChange={({ currentTarget }) => setChosenRoot(roots[Number(currentTarget.value)])}
+              onChange={({ currentTarget }) => {
+                const newRoot = roots[Number(currentTarget.value)]
+                setChosenRoot(newRoot)
+                if (!prefix.startsWith(newRoot?.prefix ?? '')) setTypedPrefix(undefined)
+              }}
             >
               {roots.map((candidateRoot, index) => (
                 <option key={`${candidateRoot.store}/${candidateRoot.prefix}`} value={index}>
@@ -85,7 +89,7 @@ export function NewTokenDialog({ close }: { readonly close: () => void }) {
               ))}
             </select>
           </label>
-          <Field label="Key prefix" value={prefix} setValue={setPrefix} placeholder="all keys" />
+          <Field label="Key prefix" value={prefix} setValue={setTypedPrefix} placeholder="all keys" />
           <label class="check">
             <input
               type="checkbox"

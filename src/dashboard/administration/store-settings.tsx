@@ -84,11 +84,21 @@ function SettingsFields({
   )
 }
 
+export function DroppedStoreWarning() {
+  return (
+    <p class="warning" role="status">
+      This store has been dropped.
+    </p>
+  )
+}
+
 export function SettingsDialog({
   store,
+  isDropped,
   close,
 }: {
   readonly store: StoreDescription
+  readonly isDropped: boolean
   readonly close: () => void
 }) {
   const { client } = useSession()
@@ -115,7 +125,7 @@ export function SettingsDialog({
     <Confirmation
       title={`Settings of ${store.name}`}
       submitLabel="Save"
-      canSubmit={editedSettingNames.length > 0}
+      canSubmit={editedSettingNames.length > 0 && !isDropped}
       close={close}
       onSubmit={save}
     >
@@ -124,6 +134,7 @@ export function SettingsDialog({
         A shorter or smaller history deletes old versions for good. A lower quota deletes nothing. The max
         value size can only rise.
       </p>
+      {isDropped && <DroppedStoreWarning />}
     </Confirmation>
   )
 }

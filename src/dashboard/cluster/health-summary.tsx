@@ -41,8 +41,10 @@ export function HealthSummary({
   readonly lastMinute: LastMinute
 }) {
   const { leader, term, revision } = cluster
+  // An outage explains why requests fail or are slow, so advice about the load would mislead.
+  const requestCounts = level === 'down' ? undefined : lastMinute
   const problems =
-    level === 'unknown' ? [] : [...(cluster.findings ?? []), ...applicationFindings(cluster, lastMinute)]
+    level === 'unknown' ? [] : [...(cluster.findings ?? []), ...applicationFindings(cluster, requestCounts)]
   const disagreementTexts = level === 'unknown' ? [] : disagreements(cluster)
   return (
     <section class={`card health ${level}`}>

@@ -1,21 +1,12 @@
 // Tells the user what another client has done to a key that the user was about to change.
 
+import type { ComponentChildren } from 'preact'
 import { useMemo } from 'preact/hooks'
-import { type Entry, TrivetError } from '../../sdk/index.ts'
+import type { Entry } from '../../sdk/index.ts'
 import { DiffView } from '../diff-view.tsx'
 import { formatNumber } from '../format.ts'
+import type { Conflict } from './conditional-save.ts'
 import { draftOfEntry } from './draft.ts'
-
-/** Returns an error handler that rethrows a failed condition with advice. `verb` says what was not done. */
-export function explainConflict(verb: 'deleted' | 'restored'): (error: unknown) => never {
-  return (cause) => {
-    if (!(cause instanceof TrivetError) || cause.code !== 'condition-failed') throw cause
-    throw new Error(
-      `Nothing was ${verb}, because the key has changed meanwhile. Check its current value first.`,
-      { cause },
-    )
-  }
-}
 
 /** Warns that a key which is gone does not get its expiry or lease back when it is saved again. */
 export function LostExpiryWarning({ entry: { leased, expires } }: { readonly entry: Entry }) {
@@ -46,20 +37,18 @@ function describeOtherChanges(original: Entry, current: Entry): string {
 
 export function ConflictView({
   originalEntry,
-  currentEntry,
+  conflict: { entry: currentEntry, outcomeText },
   text,
   hasNewTtl,
-  onDiscard,
-  onContinueEditing,
-  onOverwrite,
+  children,
 }: {
   readonly originalEntry: Entry
-  readonly currentEntry: Entry | undefined
-  readonly text: string
+  readonly conflict: Conflict
+  /** The user's edit. Undefined while the editor shows it. */
+  readonly text: string | undefined
   readonly hasNewTtl: boolean
-  readonly onDiscard: () => void
-  readonly onContinueEditing: () => void
-  readonly onOverwrite: () => void
+  /** The user's choices. */
+  readonly children: ComponentChildren
 }) {
   const before = useMemo(() => draftOfEntry(originalEntry).text, [originalEntry])
   const currentText = useMemo(() => currentEntry && draftOfEntry(currentEntry).text, [currentEntry])
@@ -73,7 +62,7 @@ export function ConflictView({
         {currentEntry === undefined
           ? 'no longer exists'
           : `is at revision ${formatNumber(currentEntry.revision)} now`}
-        . Nothing was saved yet.
+        . {outcomeText}
       </p>
       {currentEntry === undefined ? (
         !hasNewTtl && <LostExpiryWarning entry={originalEntry} />
@@ -90,24 +79,14 @@ export function ConflictView({
             <DiffView before={before} after={currentText} />
           </div>
         )}
-        <div>
-          <h3>Your edit</h3>
-          <DiffView before={before} after={text} />
-        </div>
+        {text !== undefined && (
+          <div>
+            <h3>Your edit</h3>
+            <DiffView before={before} after={text} />
+          </div>
+        )}
       </div>
-      <p class="buttons">
-        <button type="button" onClick={onDiscard}>
-          Discard your edit
-        </button>
-        <button type="button" onClick={onContinueEditing}>
-          Continue editing
-        </button>
-        <button type="button" class="dangerous" onClick={onOverwrite}>
-          {currentEntry === undefined
-            ? 'Save yours as a new key'
-            : `Replace revision ${formatNumber(currentEntry.revision)} with your edit`}
-        </button>
-      </p>
+      {children}
     </section>
   )
 }

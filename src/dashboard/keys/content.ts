@@ -27,11 +27,12 @@ export function prettyJsonOf(text: string): string | undefined {
   }
 }
 
-const imageSignatures: readonly (readonly [type: string, bytes: string])[] = [
-  ['image/png', '89504e47'],
-  ['image/jpeg', 'ffd8ff'],
-  ['image/gif', '47494638'],
-  ['image/webp', '52494646'],
+/** Patterns for the first bytes, in hex. WebP shares its first four bytes, `RIFF`, with WAV and AVI. */
+const imageSignatures: readonly (readonly [type: string, pattern: RegExp])[] = [
+  ['image/png', /^89504e47/],
+  ['image/jpeg', /^ffd8ff/],
+  ['image/gif', /^47494638/],
+  ['image/webp', /^52494646.{8}57454250/],
 ]
 
 /**
@@ -40,8 +41,8 @@ const imageSignatures: readonly (readonly [type: string, bytes: string])[] = [
  */
 export function imageMediaTypeOf(value: Uint8Array, contentType: string): string | undefined {
   if (/^image\//i.test(contentType)) return contentType
-  const firstBytesHex = hexOf(value.subarray(0, 4))
-  return imageSignatures.find(([, bytes]) => firstBytesHex.startsWith(bytes))?.[0]
+  const firstBytesHex = hexOf(value.subarray(0, 12))
+  return imageSignatures.find(([, pattern]) => pattern.test(firstBytesHex))?.[0]
 }
 
 function hexOf(value: Uint8Array): string {

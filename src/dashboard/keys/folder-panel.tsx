@@ -10,7 +10,7 @@ import { Commands } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { formatBytes, formatCount } from '../format.ts'
-import { keyLabel } from '../key-label.ts'
+import { boundedKeyLabel, keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type Query, useQuery } from '../query.ts'
 import { baseUrl, hrefOf } from '../route.ts'
@@ -40,7 +40,7 @@ export function FolderPanel({ root, prefix }: KeySelection) {
   return (
     <section>
       <PageHeader
-        title={isWholeStore ? store : keyLabel(prefix)}
+        title={isWholeStore ? store : boundedKeyLabel(prefix)}
         description={
           isWholeStore && keys !== undefined ? (
             `${formatCount(keys, 'key')} in this store${bytes === undefined ? '' : `, ${formatBytes(bytes)} with their values`}.`

@@ -73,6 +73,8 @@ export class KeyTree {
   readonly #onChange: () => void
   readonly #openFolders = new Map<string, OpenFolder>()
   #rows: readonly TreeRow[] | undefined
+  #revealed: { readonly root: KeyTreeRoot; readonly keyOrPrefix: string } | undefined
+  #revealedKey: ListedKey | undefined
 
   constructor(client: RemoteClient, roots: readonly KeyTreeRoot[], onChange: () => void) {
     this.#client = client
@@ -116,9 +118,16 @@ export class KeyTree {
 
   /** Opens the folders that contain a key or prefix. */
   reveal(root: KeyTreeRoot, keyOrPrefix: string): void {
+    this.#revealed = { root, keyOrPrefix }
     this.setFolderOpen(root, root.prefix, true)
     for (const { index } of keyOrPrefix.matchAll(/[/:]/g))
       if (index >= root.prefix.length) this.setFolderOpen(root, keyOrPrefix.slice(0, index + 1), true)
+  }
+
+  /** Takes the metadata of the revealed key, which the pages read so far may lack. Undefined if there is no such key. */
+  setRevealedKey(listedKey: ListedKey | undefined): void {
+    this.#revealedKey = listedKey
+    this.#notify()
   }
 
   /** Reads the next page of an open folder. */
@@ -223,7 +232,8 @@ export class KeyTree {
     const commonRowFields = { depth, root }
     const openFolder = this.#openFolders.get(id)
     if (openFolder === undefined) return []
-    const rows = openFolder.listing.items.flatMap((item): readonly TreeRow[] =>
+    const items = [...this.#unreadRevealedItems(openFolder), ...openFolder.listing.items]
+    const rows = items.flatMap((item): readonly TreeRow[] =>
       item.type === 'folder'
         ? this.#folderRows(root, item, { depth, keyCount: openFolder.keyCountByPrefix?.get(item.prefix) })
         : [
@@ -243,6 +253,23 @@ export class KeyTree {
       return [...rows, { ...commonRowFields, id: `${id}\0+`, type: 'more', prefix }]
     if (rows.length === 0) return [{ ...commonRowFields, id: `${id}\0-`, type: 'note', text: 'No keys yet.' }]
     return rows
+  }
+
+  /**
+   * The item that leads to the revealed key or prefix, if the folder's pages have not reached it. The folder shows it
+   * first, because reading every page up to it could take thousands of requests.
+   */
+  #unreadRevealedItems({ root, prefix, listing }: OpenFolder): readonly FolderItem[] {
+    const revealed = this.#revealed
+    const hasUnreadPages = listing.pageCount > 0 && listing.remainingPages !== undefined
+    if (!hasUnreadPages || revealed === undefined || !isSameRoot(revealed.root, root)) return []
+    if (!revealed.keyOrPrefix.startsWith(prefix)) return []
+    const rest = revealed.keyOrPrefix.slice(prefix.length)
+    const folderName = rest.slice(0, rest.search(/[/:]/) + 1)
+    if (listing.items.some(({ name }) => name === (folderName || rest))) return []
+    if (folderName !== '') return [{ type: 'folder', name: folderName, prefix: prefix + folderName }]
+    const listedKey = this.#revealedKey
+    return listedKey?.key === revealed.keyOrPrefix ? [{ type: 'key', name: rest, listedKey }] : []
   }
 
   #notify(): void {

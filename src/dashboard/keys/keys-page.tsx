@@ -4,7 +4,14 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { useQuery } from '../query.ts'
-import { type KeyTreeRoot, noAccessText, rootOf, useDefaultRoot, useRoots } from '../roots.ts'
+import {
+  identityOfRoots,
+  type KeyTreeRoot,
+  noAccessText,
+  rootOf,
+  useDefaultRoot,
+  useRoots,
+} from '../roots.ts'
 import { hrefOf, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { FolderPanel } from './folder-panel.tsx'
@@ -100,6 +107,8 @@ function KeyBrowser({
   const { client } = useSession()
   const [, setRenderCount] = useState(0)
   const [searchText, setSearchText] = useState('')
+  // A pasted name often has a space at its end.
+  const soughtText = searchText.trim() || searchText
   const hasSelectionInUrl = urlParts.length > 0
   const selected = hasSelectionInUrl
     ? selectionOf(roots, urlParts)
@@ -110,10 +119,14 @@ function KeyBrowser({
   )
   useEffect(() => tree.setRoots(roots), [tree, roots])
   const name = selected?.key ?? selected?.prefix
-  useEffect(() => selected && tree.reveal(selected.root, name ?? ''), [tree, selected?.root.store, name])
+  useEffect(
+    () => selected && tree.reveal(selected.root, name ?? ''),
+    [tree, selected?.root.store, selected?.root.prefix, name],
+  )
   const pauses = { pauseMs: 1000, countKeysRead: (keys: number) => keys }
-  const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], { trigger: 'changes', ...pauses })
-  const countQuery = useQuery((signal) => tree.recount(signal), [tree], { trigger: 'writes', ...pauses })
+  const inputs = [tree, identityOfRoots(roots)]
+  const listingQuery = useQuery((signal) => tree.refresh(signal), inputs, { trigger: 'changes', ...pauses })
+  const countQuery = useQuery((signal) => tree.recount(signal), inputs, { trigger: 'writes', ...pauses })
   const writableRoots = roots.filter(({ mayWrite }) => mayWrite)
   const newKeyLocation = selected?.root.mayWrite
     ? { root: selected.root, prefix: folderOf(selected) }
@@ -139,7 +152,13 @@ function KeyBrowser({
         />
       )
     if (selected.key === undefined) return <FolderPanel {...selected} />
-    return <KeyPanel root={selected.root} keyName={selected.key} />
+    return (
+      <KeyPanel
+        root={selected.root}
+        keyName={selected.key}
+        onRead={(listedKey) => tree.setRevealedKey(listedKey)}
+      />
+    )
   }
   return (
     <div class={`browser ${hasSelectionInUrl ? 'detailed' : ''}`}>
@@ -165,7 +184,13 @@ function KeyBrowser({
         {searchText === '' ? (
           <TreeView tree={tree} selected={selected} onSelect={navigateToSelection} />
         ) : (
-          <SearchResults roots={roots} text={searchText} selected={selected} onSelect={navigateToSelection} />
+          <SearchResults
+            key={soughtText}
+            roots={roots}
+            text={soughtText}
+            selected={selected}
+            onSelect={navigateToSelection}
+          />
         )}
       </div>
       <div class="detail card" key={JSON.stringify(urlParts)} ref={detailPanel} tabIndex={-1}>

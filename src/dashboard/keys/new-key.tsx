@@ -1,7 +1,6 @@
 // The form that creates a key, if no key with that name exists.
 
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { TrivetError } from '../../sdk/index.ts'
 import { ChoiceButtons } from '../choice.tsx'
 import { Failure } from '../failure.tsx'
 import { DurationField, Field } from '../field.tsx'
@@ -11,6 +10,7 @@ import { isSameRoot, type KeyTreeRoot } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { useUnsavedEdit } from '../unsaved-edit.ts'
 import { Code } from './code/code.tsx'
+import { useConditionalSave } from './conditional-save.ts'
 import { jsonError } from './draft.ts'
 import type { KeySelection } from './key-tree.ts'
 import { readValueFile } from './value-file.ts'
@@ -30,7 +30,8 @@ export function NewKey({
   readonly close: () => void
   readonly onCreated: (selected: KeySelection) => void
 }) {
-  const { client, clusterPoller } = useSession()
+  const { clusterPoller } = useSession()
+  const saveValue = useConditionalSave()
   const [root, setRoot] = useState(initialLocation.root)
   const [key, setKey] = useState(initialLocation.prefix)
   const [type, setType] = useState<ValueType>('json')
@@ -55,36 +56,32 @@ export function NewKey({
     if (newType !== type) setFile(undefined)
     setType(newType)
   }
+  const readValue = async () => {
+    if (type === 'file') {
+      if (file === undefined) throw new Error('Choose a file first.')
+      const contentType = file.type === '' ? 'application/octet-stream' : file.type
+      return { value: await readValueFile(file, root.maxValueBytes), contentType }
+    }
+    const error = type === 'json' ? jsonError(text) : undefined
+    if (error !== undefined) throw new Error(`The value must be valid JSON, or of the type Text: ${error}`)
+    return { value: text, contentType: type === 'json' ? 'application/json' : 'text/plain; charset=utf-8' }
+  }
   const save = async (): Promise<void> => {
     setState('saving')
     setFailure(undefined)
-    const expiry = ttl === '' ? {} : { ttl }
     try {
-      const options = { ifAbsent: true, ...expiry }
-      const storeHandle = client.store(root.store)
-      if (type === 'file') {
-        if (file === undefined) throw new Error('Choose a file first.')
-        const contentType = file.type === '' ? 'application/octet-stream' : file.type
-        await storeHandle.set(key, await readValueFile(file, root.maxValueBytes), { contentType, ...options })
-      } else {
-        const error = type === 'json' ? jsonError(text) : undefined
-        if (error !== undefined)
-          throw new Error(`The value must be valid JSON, or of the type Text: ${error}`)
-        await storeHandle.set(key, text, {
-          contentType: type === 'json' ? 'application/json' : 'text/plain; charset=utf-8',
-          ...options,
-        })
+      const target = { store: root.store, key, ttl: ttl || undefined, seenRevision: undefined }
+      const conflict = await saveValue({ ...target, ...(await readValue()) })
+      if (conflict !== undefined) {
+        keyInput.current?.focus()
+        throw new Error(`The key ${keyLabel(key)} already exists. ${conflict.outcomeText}`)
       }
       setState('done')
       clusterPoller.refresh()
       onCreated({ root, prefix: root.prefix, key })
     } catch (error) {
       setState('editing')
-      const keyExists = error instanceof TrivetError && error.code === 'condition-failed'
-      if (keyExists) keyInput.current?.focus()
-      setFailure(
-        keyExists ? `The key ${keyLabel(key)} already exists. Nothing was saved.` : errorMessage(error),
-      )
+      setFailure(errorMessage(error))
     }
   }
   return (

@@ -21,6 +21,7 @@ function progressText({ hits, scannedCount, isDone, isTruncated }: SearchResult)
   return isDone ? hitCountText : `${hitCountText} so far, in ${formatCount(scannedCount, 'name')}`
 }
 
+/** The caller must remount the component when `text` changes, so that no earlier result stays. */
 export function SearchResults({
   roots,
   text,

@@ -32,6 +32,12 @@ export async function* search(
 ): AsyncGenerator<SearchResult, void> {
   const hits: SearchHit[] = []
   const foundKeyIds = new Set<string>()
+  const addHit = (hit: SearchHit): void => {
+    // Overlapping grants list a key twice, and so do the two passes.
+    const id = `${hit.root.store}/${hit.key}`
+    if (!foundKeyIds.has(id)) hits.push(hit)
+    foundKeyIds.add(id)
+  }
   const isPattern = text.includes('*')
   const prefixHits = async (root: KeyTreeRoot): Promise<readonly SearchHit[]> => {
     if (isPattern) return []
@@ -41,10 +47,7 @@ export async function* search(
     }
     return []
   }
-  for (const hit of (await Promise.all(roots.map(prefixHits))).flat()) {
-    hits.push(hit)
-    foundKeyIds.add(`${hit.root.store}/${hit.key}`)
-  }
+  for (const hit of (await Promise.all(roots.map(prefixHits))).flat()) addHit(hit)
   let scannedCount = hits.length
   yield { hits: hits.slice(0, maxHits), scannedCount, isDone: false, isTruncated: false }
   scannedCount = 0
@@ -56,7 +59,7 @@ export async function* search(
     const prefix = literalPrefix.length > root.prefix.length ? literalPrefix : root.prefix
     for await (const key of client.store(root.store).getKeys({ prefix, signal })) {
       scannedCount += 1
-      if (matches(key) && !foundKeyIds.has(`${root.store}/${key}`)) hits.push({ root, key })
+      if (matches(key)) addHit({ root, key })
       if (hits.length >= maxHits) {
         yield { hits: hits.slice(0, maxHits), scannedCount, isDone: true, isTruncated: true }
         return

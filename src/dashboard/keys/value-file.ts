@@ -21,11 +21,11 @@ export function fileNameOf(key: string): string {
  * Reads the file that the user has chosen. It checks the store's limit first, if that is known, so that the
  * tab does not load and send gigabytes only for the node to refuse them.
  */
-export async function readValueFile(file: Blob, maxValueBytes: number | undefined): Promise<ArrayBuffer> {
+export async function readValueFile(file: Blob, maxValueBytes: number | undefined): Promise<Uint8Array> {
   if (maxValueBytes !== undefined && file.size > maxValueBytes) {
     throw new Error(
       `The file has ${formatNumber(file.size)} bytes, but this store allows at most ${formatNumber(maxValueBytes)}: choose a smaller file.`,
     )
   }
-  return await file.arrayBuffer()
+  return new Uint8Array(await file.arrayBuffer())
 }

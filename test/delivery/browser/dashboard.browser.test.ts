@@ -8,6 +8,7 @@ import { accessSteps } from './dashboard/access.ts'
 import { clusterSteps } from './dashboard/cluster.ts'
 import { historySteps } from './dashboard/history.ts'
 import { keySteps } from './dashboard/keys.ts'
+import { lossTests } from './dashboard/losses.ts'
 import { loginLinkTests, logoutByMessageTest, secretTests } from './dashboard/secrets.ts'
 import {
   asked,
@@ -103,11 +104,12 @@ describe('the dashboard', () => {
   })
 })
 
-describe("the dashboard's secrets, over plain HTTP", () => {
+describe("the dashboard's secrets, edits and backups, over plain HTTP", () => {
   beforeAll(start)
   afterAll(stop)
 
   secretTests(secretsSetup())
+  lossTests(secretsSetup())
   loginLinkTests(secretsSetup())
   const blockStorage = `Object.defineProperty(window, 'localStorage', { get() { throw new DOMException('', 'SecurityError') } })`
   logoutByMessageTest(secretsSetup(blockStorage))

@@ -1,6 +1,7 @@
 // Tests the SDK and the dashboard where the engines of browsers differ. WebKitGTK stands in for Safari.
 
 import { beforeAll, describe } from 'vitest'
+import { lossTests } from './dashboard/losses.ts'
 import { blockedStorageTest, loginLinkTests, secretTests } from './dashboard/secrets.ts'
 import { focusTests, reloadTests, walkTests } from './engines/dashboard.ts'
 import { fileTests } from './engines/files.ts'
@@ -28,7 +29,10 @@ describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
     ['over HTTP', {}],
     ['over HTTPS', { protocol: 'https' }],
     ['under a sub-path', { subPath: '/kv' }],
-  ] as const)('secrets %s', (_, proxy) => secretTests({ ...secretsSetup, proxy }))
+  ] as const)('secrets, edits and backups %s', (_, proxy) => {
+    secretTests({ ...secretsSetup, proxy })
+    lossTests({ ...secretsSetup, proxy })
+  })
   describe('the link of trivet dev', () => loginLinkTests({ ...secretsSetup, proxy: {} }))
 })
 

@@ -20,6 +20,7 @@ export function Code({
   readonly onInput?: (text: string) => void
   /** Disables input while the text is being saved. */
   readonly isSaving?: boolean
+  /** The editor takes the focus whenever this becomes true. */
   readonly takesFocus?: boolean
 }) {
   const container = useRef<HTMLDivElement>(null)
@@ -47,7 +48,7 @@ export function Code({
   useLayoutEffect(() => editor?.update({ text, isJson, isReadOnly }), [editor, text, isJson, isReadOnly])
   useLayoutEffect(() => {
     if (takesFocus) editor?.focus()
-  }, [editor])
+  }, [editor, takesFocus])
   return (
     <div class={`code ${onInput === undefined ? 'shown' : 'edited'}`}>
       <div ref={container} />

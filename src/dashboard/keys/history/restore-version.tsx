@@ -6,7 +6,7 @@ import { Confirmation } from '../../confirmation.tsx'
 import { formatNumber } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
 import { useSession } from '../../session.ts'
-import { explainConflict } from '../conflict.tsx'
+import { useConditionalSave } from '../conditional-save.ts'
 
 type ChangeId = Pick<HistoryChange, 'key' | 'revision'>
 
@@ -51,14 +51,28 @@ export function RestoreVersionDialog({
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const { change, revision, currentRevision } = versionToRestore
+  const save = useConditionalSave()
+  const { change, sideOfChange, revision, currentRevision } = versionToRestore
+  const restore = async (): Promise<void> => {
+    const version = (await readChange(client.store(store), change))[sideOfChange]
+    if (version?.value === undefined) throw new Error('This version was purged.')
+    const { value, contentType, expires } = version
+    // A version whose expiry has passed gets the store's default TTL.
+    const expiry =
+      expires === undefined ? { ttl: 'none' } : expires.getTime() > clusterTime() ? { expires } : {}
+    const conflict = await save({
+      store,
+      key: change.key,
+      value,
+      contentType,
+      ...expiry,
+      seenRevision: currentRevision,
+    })
+    if (conflict !== undefined)
+      throw new Error(`The key has changed meanwhile. ${conflict.outcomeText} Check its current value first.`)
+  }
   return (
-    <Confirmation
-      title="Restore this version?"
-      submitLabel="Restore"
-      close={close}
-      onSubmit={() => restoreVersion(client.store(store), versionToRestore)}
-    >
+    <Confirmation title="Restore this version?" submitLabel="Restore" close={close} onSubmit={restore}>
       <p>
         <b>{keyLabel(change.key)}</b> gets its value of revision {formatNumber(revision)} again, with the
         expiry that it had then. If that has passed, the store's default TTL applies.
@@ -68,19 +82,4 @@ export function RestoreVersionDialog({
       )}
     </Confirmation>
   )
-}
-
-async function restoreVersion(
-  store: Store,
-  { change, sideOfChange, currentRevision }: VersionToRestore,
-): Promise<void> {
-  const { value, contentType, expires } = (await readChange(store, change))[sideOfChange] ?? {}
-  if (value === undefined) throw new Error('This version was purged.')
-  // A version whose expiry has passed gets the store's default TTL.
-  const expiry =
-    expires === undefined ? { ttl: 'none' } : expires.getTime() > clusterTime() ? { expires } : {}
-  const condition = currentRevision === undefined ? { ifAbsent: true } : { ifRevision: currentRevision }
-  await store
-    .set(change.key, value, { contentType, ...expiry, ...condition })
-    .catch(explainConflict('restored'))
 }

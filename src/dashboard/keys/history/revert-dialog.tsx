@@ -55,6 +55,12 @@ export function RevertDialog({
         required
         placeholder="4711, 30m or 2027-01-31 12:00:00"
       />
+      {to !== '' && to === initialFields.to && (
+        <p class="quiet">
+          This undoes the row that you chose and later changes, but no earlier ones. To undo all writes of a
+          script, choose its oldest row, or enter a time before it began, such as 30m.
+        </p>
+      )}
       <Field
         label="Only changes by the token"
         value={by}

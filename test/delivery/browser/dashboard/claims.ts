@@ -97,7 +97,7 @@ export function claimTests(): void {
     expect(await outcome.textContent()).toContain(message)
   })
 
-  it('an open page notices an outage, and a watch that begins during the outage starts after it', async () => {
+  it('an open page notices an outage, and a watch that begins during the outage starts after it, and says so', async () => {
     await using admin = await client()
     const [keys, page] = [await openRoute('keys'), await openRoute('watch/default')]
     await page.getByText(/^Watching/).waitFor()
@@ -114,6 +114,7 @@ export function claimTests(): void {
     await keys.getByRole('button', { name: 'Read stale keys' }).waitFor()
     nodes.cluster.network.heal()
     await page.getByText(/^Watching/).waitFor()
+    await page.getByText(/could not begin until \d\d:\d\d:\d\d, so earlier changes are missing/).waitFor()
     await admin.store('default').set('late/1', '')
     await page.getByRole('link', { name: 'late/1' }).waitFor()
     expect(await page.locator('main').getByRole('alert').count()).toBe(0)

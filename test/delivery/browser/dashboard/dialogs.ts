@@ -1,26 +1,21 @@
 // Tests that a dialog does what it has shown, and overwrites nothing that the user has not seen.
 
 import { readFile } from 'node:fs/promises'
-import type { Page } from 'playwright-core'
 import { expect, it } from 'vitest'
 import { eventually } from '../../../../src/testing/eventually.ts'
-import { checkAccessibility, client, dialogButton, holdRequests, nodes, openRoute, paste } from './session.ts'
+import {
+  checkAccessibility,
+  client,
+  dialogButton,
+  editAndSave,
+  holdRequests,
+  nodes,
+  openRoute,
+  pressInRow,
+} from './session.ts'
 
 /** Its store `carts` has the keys `eu/grüße`, `eu/until` and `us/1`. */
 const backupFile = `${import.meta.dirname}/../../../compatibility/fixtures/0.1.0.backup`
-
-function pressInRow(page: Page, row: string, label: string): Promise<void> {
-  return page.getByRole('row', { name: row }).getByRole('button', { name: label }).click()
-}
-
-async function editAndSave(key: string, text: string, meanwhile: () => Promise<unknown>): Promise<Page> {
-  const page = await openRoute(`keys/default/${key}`)
-  await page.getByRole('button', { name: 'Edit' }).click()
-  await paste(text, page)
-  await meanwhile()
-  await page.getByRole('button', { name: 'Save' }).click()
-  return page
-}
 
 export function dialogTests(): void {
   it('Update token does not bring back access that another admin has removed', async () => {
@@ -41,6 +36,7 @@ export function dialogTests(): void {
 
   it('Update token sends only its edits, so a removal at the same moment stays', async () => {
     await using admin = await client()
+    await admin.createStore({ name: 'receipts' })
     await admin.mintToken({ name: 'till', stores: ['default', 'payments'] })
     const page = await openRoute('tokens')
     await page.route('**/v1/tokens/till', async (route) => {
@@ -49,7 +45,7 @@ export function dialogTests(): void {
     })
     await pressInRow(page, 'till', 'Update')
     await dialogButton('Add a grant', page).click()
-    await page.getByRole('group', { name: 'Grant 3' }).getByLabel('Store').fill('prices')
+    await page.getByRole('group', { name: 'Grant 3' }).getByLabel('Store').fill('receipts')
     await page.getByLabel('May create tokens').check()
     await page.getByLabel('Max keys').fill('10')
     await page.getByLabel('Max size').fill('1KiB')
@@ -57,7 +53,7 @@ export function dialogTests(): void {
     await page.getByRole('row', { name: 'till' }).getByText('10 keys, 1.0 KiB').waitFor()
     expect((await admin.tokens()).find(({ name }) => name === 'till')).toMatchObject({
       principal: { mint: true },
-      grants: [{ store: 'default' }, { store: 'prices' }],
+      grants: [{ store: 'default' }, { store: 'receipts' }],
     })
   })
 

@@ -63,7 +63,7 @@ export function historySteps(): void {
     await store.set('config', 'three')
     await page.locator('.code').getByText('three').waitFor()
     await dialogButton('Restore').click()
-    await versions.getByText('Nothing was restored').waitFor()
+    await versions.getByText('The key has changed meanwhile. Nothing was saved.').waitFor()
     await dialogButton('Cancel').click()
     await checkAccessibility()
     await restore.click()

@@ -5,6 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { createServer, request as httpRequest, type RequestListener } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
+import { buffer } from 'node:stream/consumers'
 import { onTestFinished } from 'vitest'
 import { fileOf } from '../../../support/tls-node.ts'
 
@@ -20,8 +21,14 @@ export type Proxy = {
   readonly url: string
   /** The method and URL of each request so far. */
   readonly requests: string[]
-  /** The requests that match get no response. The node gets them, unless the fault is `refuse`. */
-  fault?: { readonly type: 'refuse' | 'drop-response' | 'hold-response'; readonly path: RegExp }
+  /**
+   * The requests that match get no response, or with `cut-response` one that ends properly but lacks its last byte.
+   * The node gets them, unless the fault is `refuse`.
+   */
+  fault?: {
+    readonly type: 'refuse' | 'drop-response' | 'hold-response' | 'cut-response'
+    readonly path: RegExp
+  }
 }
 
 /** Starts a proxy that runs until the end of the test. */
@@ -39,6 +46,8 @@ export async function startProxy(
     const forwarded = httpRequest(target, { method, headers, agent: false }, (upstream) => {
       if (fault === 'drop-response') response.destroy()
       if (fault === undefined) upstream.pipe(response.writeHead(upstream.statusCode ?? 502, upstream.headers))
+      else if (fault === 'cut-response')
+        void buffer(upstream).then((body) => response.end(body.subarray(0, -1)))
       else upstream.resume()
     })
     request.pipe(forwarded).on('error', () => response.destroy())

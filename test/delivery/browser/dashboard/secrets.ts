@@ -1,112 +1,23 @@
-// Tests that a new secret stays until Done or Log out, that no tab can make a call after Log out, and that no
-// secret enters a URL. They act through scripts in the page, so that Playwright and WebDriver can both run them.
+// Tests that a new secret stays until Done or the end of its login, that no tab can make a call after Log out, and
+// that no secret enters a URL.
 
-import { randomUUID } from 'node:crypto'
 import { expect, it, onTestFinished } from 'vitest'
 import { createLoginLink, revokeLoginLink } from '../../../../src/cli/dev/login-link.ts'
-import { type Client, connect } from '../../../../src/sdk/index.ts'
+import { connect } from '../../../../src/sdk/index.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { ask } from '../../../support/http-client.ts'
-import { type ProxyOptions, startProxy } from './proxy.ts'
-
-export type Tab = {
-  goto(url: string): Promise<unknown>
-  back(): Promise<unknown>
-  reload(): Promise<unknown>
-  evaluate<Result>(expression: string): Promise<Result>
-}
-
-export type Setup = {
-  /** Opens an empty tab, which closes at the end of the test. The tabs of one test share their storage. */
-  readonly newTab: () => Promise<Tab>
-  readonly nodeUrl: () => string
-  readonly adminToken: string
-  readonly proxy: ProxyOptions
-}
-
-function shows(tab: Tab, text: string): Promise<void> {
-  return eventually(async () => expect(await tab.evaluate('document.body.innerText')).toContain(text), {
-    seconds: 20,
-  })
-}
-
-function elementAt(xpath: string): string {
-  return `document.evaluate(${JSON.stringify(xpath)}, document).iterateNext()`
-}
-
-/** Runs `action` on `found`, which is the element that the XPath selects, as soon as that exists. */
-function act(tab: Tab, xpath: string, action: string): Promise<void> {
-  return eventually(async () => void (await tab.evaluate(`((found) => ${action})(${elementAt(xpath)})`)), {
-    seconds: 20,
-  })
-}
-
-function waitFor(tab: Tab, xpath: string): Promise<void> {
-  return act(tab, xpath, 'found.id')
-}
-
-function press(tab: Tab, label: string, within = ''): Promise<void> {
-  return act(tab, `${within}//*[self::button or self::a][not(@disabled)][.="${label}"]`, 'found.click()')
-}
-
-function fill(tab: Tab, label: string, text: string): Promise<void> {
-  const action = `(found.value = ${JSON.stringify(text)}, found.dispatchEvent(new Event('input', { bubbles: true })))`
-  return act(tab, `//label[starts-with(., "${label}")]/input`, action)
-}
-
-function shownSecrets(tab: Tab): Promise<readonly string[]> {
-  return tab.evaluate(`[...document.querySelectorAll('.secret code')].map((code) => code.textContent)`)
-}
-
-function showsLoginForm(tab: Tab): Promise<void> {
-  return waitFor(tab, '//input[@type="password"]')
-}
-
-/** Starts a proxy, and logs in with a new admin token in a first tab. */
-async function begin({ newTab, nodeUrl, adminToken, proxy: proxyOptions }: Setup) {
-  const clientOf = (token: string): Client => {
-    const client = connect({ endpoints: [nodeUrl()], token, timeout: '15s' })
-    onTestFinished(() => client.close())
-    return client
-  }
-  const admin = clientOf(adminToken)
-  const name = `operator-${randomUUID().slice(0, 8)}`
-  const { secret } = await admin.mintToken({ name, admin: true })
-  onTestFinished(() => admin.revokeToken(name))
-  const proxy = await startProxy(nodeUrl(), proxyOptions)
-  const openTab = async (route: string, { usesForm }: { readonly usesForm: boolean }): Promise<Tab> => {
-    const tab = await newTab()
-    await tab.goto(`${proxy.url}/ui#/${route}`)
-    if (usesForm) {
-      await fill(tab, 'Token', secret)
-      await press(tab, 'Log in')
-    }
-    await shows(tab, 'Log out')
-    return tab
-  }
-  const tab = await openTab('tokens', { usesForm: true })
-  return {
-    admin,
-    name,
-    secret,
-    proxy,
-    tab,
-    /** Under a sub-path, the tabs do not share their token. */
-    openSecondTab: (route: string) => openTab(route, { usesForm: proxyOptions.subPath !== undefined }),
-    tokenNameOf: async (ofSecret = '') => (await clientOf(ofSecret).me()).principal.name,
-    async rotateOwnToken(): Promise<void> {
-      await press(tab, 'Rotate', `//tr[th[contains(., "${name}")]]`)
-      await fill(tab, 'The old secret stays valid for', '')
-      await press(tab, 'Rotate secret')
-    },
-    async createToken(newName: string): Promise<void> {
-      await press(tab, 'New token')
-      await fill(tab, 'Name', newName)
-      await press(tab, 'Cluster status')
-      await press(tab, 'Create')
-    },
-  }
-}
+import { startProxy } from './proxy.ts'
+import {
+  begin,
+  elementAt,
+  fill,
+  press,
+  type Setup,
+  shownSecrets,
+  shows,
+  showsLoginForm,
+  waitFor,
+} from './tab.ts'
 
 export function secretTests(setup: Setup): void {
   it.each(['arrives', 'is lost'])(
@@ -126,15 +37,42 @@ export function secretTests(setup: Setup): void {
     },
   )
 
-  it('a new secret outlasts a reload that comes before the response, and the end of the session', async () => {
+  it('a new secret outlasts a reload that comes before the response, and the tab goes on with it', async () => {
     const { name, secret, proxy, tab, tokenNameOf, rotateOwnToken } = await begin(setup)
     proxy.fault = { type: 'hold-response', path: /rotate/ }
     await rotateOwnToken()
     await eventually(() => expect(tokenNameOf(secret)).rejects.toThrow())
     await tab.reload()
-    await showsLoginForm(tab)
+    await shows(tab, `The secret of ${name}`)
+    await shows(tab, 'Log out')
     expect(await tokenNameOf((await shownSecrets(tab))[0])).toBe(name)
   })
+
+  it.each(['is revoked', 'is revoked while the tab is away', 'gives way to another'])(
+    'a new secret ends with its login, whose token %s',
+    async (end) => {
+      const { admin, name, proxy, tab, createToken } = await begin(setup)
+      const monitor = await admin.mintToken({ name: `${name}-monitor`, monitor: true })
+      await createToken(`${name}-1`)
+      await shows(tab, `The secret of ${name}-1`)
+      const [secret] = await shownSecrets(tab)
+      if (end === 'gives way to another') await tab.goto(`${proxy.url}/ui#token=${monitor.secret}`)
+      else {
+        if (end.endsWith('away')) await tab.goto(`${proxy.url}/ui/icon.svg`)
+        await admin.revokeToken(name)
+        if (end.endsWith('away')) await tab.back()
+        await showsLoginForm(tab)
+        expect(await shownSecrets(tab)).toEqual([])
+        // The test's end revokes a token of this name.
+        await admin.mintToken({ name, monitor: true })
+        await fill(tab, 'Token', monitor.secret)
+        await press(tab, 'Log in')
+      }
+      await waitFor(tab, `//*[@class="who"]/span[.="${name}-monitor"]`)
+      expect(await shownSecrets(tab)).toEqual([])
+      expect(await tab.evaluate('JSON.stringify(sessionStorage)')).not.toContain(secret)
+    },
+  )
 
   it('new secrets outlast another page, a reload and a further secret, until Done or Log out', async () => {
     const { name, tab, createToken, tokenNameOf } = await begin(setup)

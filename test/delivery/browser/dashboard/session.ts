@@ -2,11 +2,17 @@
 
 import { createHash } from 'node:crypto'
 import axe from 'axe-core'
-import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
+import {
+  type Browser,
+  type BrowserContext,
+  type BrowserContextOptions,
+  chromium,
+  type Page,
+} from 'playwright-core'
 import { expect, onTestFinished } from 'vitest'
 import { connect } from '../../../../src/sdk/index.ts'
 import { type RestCluster, startRestCluster } from '../../../support/rest-cluster.ts'
-import type { Setup } from './secrets.ts'
+import type { Setup } from './tab.ts'
 
 /** The Chromium executable. The default is the path of Debian's package. */
 const executablePath = process.env['TRIVET_CHROMIUM'] ?? '/usr/bin/chromium'
@@ -63,11 +69,12 @@ export async function stop(): Promise<void> {
 }
 
 /** Opens the dashboard in a new browser context, so that it shares no login with other pages. */
-export async function open(secret: string, at = origin): Promise<Page> {
+export async function open(secret: string, at = origin, options: BrowserContextOptions = {}): Promise<Page> {
   const context = await browser.newContext({
     viewport: size,
     permissions: ['clipboard-read'],
     timezoneId: 'Asia/Tokyo',
+    ...options,
   })
   context.setDefaultTimeout(15_000)
   context.on('request', (request) => asked.push({ url: request.url(), from: at }))
@@ -79,8 +86,12 @@ export async function open(secret: string, at = origin): Promise<Page> {
 }
 
 /** Like `open`, for a page such as `keys/default`, which closes at the end of the test. */
-export async function openRoute(route: string, secret = token): Promise<Page> {
-  const opened = await open(secret)
+export async function openRoute(
+  route: string,
+  secret = token,
+  options?: BrowserContextOptions,
+): Promise<Page> {
+  const opened = await open(secret, origin, options)
   onTestFinished(() => opened.context().close())
   await opened.getByRole('navigation').waitFor()
   await opened.goto(`${origin}/ui#/${route}`)
@@ -107,6 +118,7 @@ export function secretsSetup(initScript = ''): Setup {
       back: () => tab.goBack(),
       reload: () => tab.reload(),
       evaluate: (expression) => tab.evaluate(expression),
+      doubleClick: ({ x, y }) => tab.mouse.dblclick(x, y),
     }
   }
   return { newTab, nodeUrl: () => origin, adminToken: token, proxy: { host: insecureHost } }
@@ -120,6 +132,23 @@ export async function paste(text: string, into = page): Promise<void> {
 
 export function dialogButton(name: string, of = page) {
   return of.getByRole('dialog').getByRole('button', { name, exact: true })
+}
+
+export function pressInRow(page: Page, row: string, label: string): Promise<void> {
+  return page.getByRole('row', { name: row }).getByRole('button', { name: label }).click()
+}
+
+export async function editAndSave(
+  key: string,
+  text: string,
+  meanwhile: () => Promise<unknown>,
+): Promise<Page> {
+  const page = await openRoute(`keys/default/${key}`)
+  await page.getByRole('button', { name: 'Edit' }).click()
+  await paste(text, page)
+  await meanwhile()
+  await page.getByRole('button', { name: 'Save' }).click()
+  return page
 }
 
 /** Fails on any serious or critical accessibility violation that axe-core finds in light or dark mode. */

@@ -8,7 +8,7 @@ import { hashSecret } from '../../../../src/service/tokens.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { TestIssuer } from '../../../support/jwt-issuer.ts'
 import { startRestCluster } from '../../../support/rest-cluster.ts'
-import type { Tab } from '../dashboard/secrets.ts'
+import type { Tab } from '../dashboard/tab.ts'
 import { type Site, startSite } from '../site.ts'
 import { type BrowserOptions, type Engine, startBrowser } from './browser.ts'
 
@@ -97,6 +97,14 @@ export async function newTab(): Promise<Tab> {
     back: () => inTab(() => driver.navigate().back()),
     reload: () => inTab(() => driver.navigate().refresh()),
     evaluate: (expression) => inTab(() => driver.executeScript(`return ${expression}`)),
+    doubleClick: (point) =>
+      inTab(() =>
+        driver
+          .actions()
+          .move({ ...point, duration: 0 })
+          .doubleClick()
+          .perform(),
+      ),
   }
 }
 
