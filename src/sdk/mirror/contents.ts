@@ -36,13 +36,13 @@ export class MirrorContents<Value> {
   readonly #values: Map<string, Value>
   readonly #decode: DecodeEntry<Value>
   readonly #maxBytes: number
-  readonly #visibleRows = new Map<string, DecodedEntry<Value>>()
+  #visibleRows = new Map<string, DecodedEntry<Value>>()
   #visibleBytes = 0
-  readonly #stagedChanges = new Map<string, StagedChange<Value>>()
+  #stagedChanges = new Map<string, StagedChange<Value>>()
   #stagedBytes = 0
   #isLoading = true
 
-  /** `values` is the map that the application reads through the mirror. Only `commit` changes it. */
+  /** `values` is the map that the application reads through the mirror. Only a commit changes it. */
   constructor(values: Map<string, Value>, decode: DecodeEntry<Value>, maxBytes: number) {
     this.#values = values
     this.#decode = decode
@@ -75,13 +75,11 @@ export class MirrorContents<Value> {
     const visibleRow = this.#visibleRows.get(key)
     if (visibleRow !== undefined && isSameEntry(visibleRow.entry, entry)) return visibleRow
     const bytes = overheadBytesPerKey + utf8Length(entry.key) + entry.value.length
-    const valid = (value: Value): StagedChange<Value> => ({ type: 'set', entry, value, bytes })
-    const invalid = (error: unknown): StagedChange<Value> => ({ type: 'invalid', error, bytes })
     try {
       const value = this.#decode(entry, key)
-      return isPromise(value) ? value.then(valid, invalid) : valid(value)
+      return isPromise(value) ? whenDecoded(value, entry, bytes) : { type: 'set', entry, value, bytes }
     } catch (error) {
-      return invalid(error)
+      return { type: 'invalid', error, bytes }
     }
   }
 
@@ -136,6 +134,30 @@ export class MirrorContents<Value> {
     return { changes, errors }
   }
 
+  /**
+   * Like `commit`, for the first load. Nobody can have subscribed yet, so it lists no changes, and the staged rows
+   * become the visible rows as they are.
+   */
+  commitFirst(): CommitResult<Value> {
+    const rows = this.#stagedChanges
+    const errors: unknown[] = []
+    this.#values.clear()
+    this.#visibleBytes = 0
+    for (const [key, row] of rows) {
+      if (row.type === 'invalid') errors.push(row.error)
+      if (row.type !== 'set') rows.delete(key)
+      else {
+        this.#values.set(key, row.value)
+        this.#visibleBytes += row.bytes
+      }
+    }
+    this.#visibleRows = rows as Map<string, DecodedEntry<Value>>
+    this.#stagedChanges = new Map()
+    this.#stagedBytes = 0
+    this.#isLoading = false
+    return { changes: [], errors }
+  }
+
   #stageChange(key: string, stagedChange: StagedChange<Value>): void {
     this.#stagedBytes += stagedChange.bytes - (this.#stagedChanges.get(key)?.bytes ?? 0)
     this.#stagedChanges.set(key, stagedChange)
@@ -150,6 +172,13 @@ export class MirrorContents<Value> {
       { field: 'maxBytes', limit, actual: neededBytes },
     )
   }
+}
+
+function whenDecoded<Value>(decoding: Promise<Value>, entry: Entry, bytes: number): Promise<StagedChange<Value>> {
+  return decoding.then(
+    (value) => ({ type: 'set', entry, value, bytes }),
+    (error: unknown) => ({ type: 'invalid', error, bytes }),
+  )
 }
 
 /**
