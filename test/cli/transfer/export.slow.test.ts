@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
-import { afterAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, beforeEach, expect, it, onTestFinished } from 'vitest'
 import { rowFramesType } from '../../../src/protocol/row-frames.ts'
 import { trivetHere } from '../../support/cli-in-process.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
@@ -80,4 +80,19 @@ it('names the revision to resume at, if the store has changed', async () => {
   const [, advice] = /add (--at \d+)/.exec((await resume('--store carts')).stderr) ?? []
   expect(await resume(`--store carts ${advice}`)).toMatchObject({ status: 0 })
   expect(await readFile(file, 'utf8')).toBe(whole)
+})
+
+it.each([
+  ['cut', (body: Buffer) => body.subarray(0, -1), 'is incomplete'],
+  ['changed', (body: Buffer) => body.with(-1, 0), 'fails its checksum'],
+])('fails if a frame is %s', async (_, damage, message) => {
+  const port = await freePorts(1)
+  const proxy = createServer(async ({ url, headers: { accept = '', authorization = '' } }, response) => {
+    const answer = await fetch(`${cluster.next()}${url}`, { headers: { accept, authorization } })
+    response.setHeader('Content-Type', answer.headers.get('Content-Type') ?? '')
+    response.end(damage(Buffer.from(await answer.arrayBuffer())))
+  }).listen(port, '127.0.0.1')
+  onTestFinished(() => void proxy.close())
+  const env = { TRIVET_ENDPOINTS: `http://127.0.0.1:${port}` }
+  expect(await run('export - --store carts', env)).toMatchObject({ ...refusal(message), stdout: '' })
 })
