@@ -174,7 +174,11 @@ export class MirrorContents<Value> {
   }
 }
 
-function whenDecoded<Value>(decoding: Promise<Value>, entry: Entry, bytes: number): Promise<StagedChange<Value>> {
+function whenDecoded<Value>(
+  decoding: Promise<Value>,
+  entry: Entry,
+  bytes: number,
+): Promise<StagedChange<Value>> {
   return decoding.then(
     (value) => ({ type: 'set', entry, value, bytes }),
     (error: unknown) => ({ type: 'invalid', error, bytes }),

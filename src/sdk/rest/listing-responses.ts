@@ -1,10 +1,11 @@
-// Reads the rows of a page or a streamed listing. They come in frames, or in JSON from nodes up to 0.8.0.
+// Reads the rows of a page, a streamed listing or many gets. Nodes up to 0.8.0 send no frames.
 
 import type { ListedKey } from '../../protocol/keys.ts'
-import { ndjsonType } from '../../protocol/rest.ts'
+import { msgpackType, ndjsonType } from '../../protocol/rest.ts'
 import { decodeFrame, type Frame, FrameSplitter, type Row, rowFramesType } from '../../protocol/row-frames.ts'
 import {
   type ResponseFields,
+  readBoolean,
   readInteger,
   readObjectList,
   readOptional,
@@ -12,13 +13,21 @@ import {
   readStrings,
   requireFields,
 } from '../model/fields.ts'
-import { fromBase64, type ListedEntry, readExpiryField } from '../model/results.ts'
+import type { GetOperation } from '../model/operations.ts'
+import {
+  fromBase64,
+  type ListedEntry,
+  readExpiryField,
+  type TransactionOutcome,
+  type TransactionRequest,
+} from '../model/results.ts'
 import { isInstance } from '../support/runtime.ts'
 import { LineSplitter } from '../transport/byte-lines.ts'
 import type { ResponseHeaders } from '../transport/exchange.ts'
 import { malformedBodyError, parseResponse } from '../transport/responses.ts'
 import type { HttpResponse } from '../transport/retry-rules.ts'
 
+export const typesForGets = `${rowFramesType}, ${msgpackType}`
 export const pageHeaders = { Accept: `${rowFramesType}, application/json` } as const
 export const streamHeaders = { Accept: `${rowFramesType}, ${ndjsonType}` } as const
 
@@ -34,9 +43,37 @@ export function readPage(response: HttpResponse): RowPage {
   const frame = result === undefined ? hasFrames(headers) && body : result['value']
   if (!isInstance(frame, 'Uint8Array'))
     return parseResponse(response, false, (page) => pageOf(rowsOf(page), page))
+  return parseFrame(response, frame, pageOf)
+}
+
+/** Reads the response to a transaction that has only gets. Undefined if the response is no frame. */
+export function readFramedGets(
+  response: HttpResponse,
+  { onSuccess, onFailure }: TransactionRequest,
+): TransactionOutcome | undefined {
+  if (!hasFrames(response.headers)) return undefined
+  return parseFrame(response, response.body, (rows, fields) => {
+    const succeeded = readBoolean(fields, 'succeeded')
+    const gets = (succeeded ? onSuccess : onFailure) as readonly GetOperation[]
+    if (rows.length !== gets.length) throw new Error(`${gets.length} operations have ${rows.length} results`)
+    const results = rows.map((row, at) => {
+      const { value, revision, contentType } = row
+      const entry =
+        value && withExpiryAndLease({ key: gets[at]?.key ?? '', value, revision, contentType }, row)
+      return { op: 'get', entry } as const
+    })
+    return { succeeded, revision: readInteger(fields, 'revision'), results }
+  })
+}
+
+function parseFrame<Result>(
+  response: HttpResponse,
+  frame: Uint8Array,
+  parse: (rows: readonly Row[], fields: ResponseFields) => Result,
+): Result {
   try {
     const { rows, fields } = decodeFrame(frame)
-    return pageOf(rows, requireFields(fields))
+    return parse(rows, requireFields(fields))
   } catch (cause) {
     throw malformedBodyError(response, false, cause)
   }
@@ -99,8 +136,13 @@ function prefixRow(key: string): Row {
   return { key, isPrefix: true, ...noRecord, leased: false }
 }
 
-export function listedEntryOf({ key, revision, contentType, value, expires, leased }: Row): ListedEntry {
+export function listedEntryOf(row: Row): ListedEntry {
+  const { key, revision, contentType, value } = row
   const entry = value === undefined ? { key, revision, contentType } : { key, revision, contentType, value }
+  return withExpiryAndLease(entry, row)
+}
+
+function withExpiryAndLease<Entry extends ListedEntry>(entry: Entry, { expires, leased }: Row): Entry {
   if (expires !== undefined) Object.assign(entry, { expires: new Date(expires) })
   return leased ? Object.assign(entry, { leased }) : entry
 }

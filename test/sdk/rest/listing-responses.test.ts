@@ -1,10 +1,10 @@
 // Compares listings in frames with those in JSON, which nodes up to 0.8.0 send, and damages the frames.
 
 import { expect, it, onTestFinished } from 'vitest'
+import { msgpackType } from '../../../src/protocol/rest.ts'
 import { encodeFrame, rowFramesType } from '../../../src/protocol/row-frames.ts'
 import { connectRemote } from '../../../src/sdk/client.ts'
-import { connect, type Store, type WatchEvent } from '../../../src/sdk/index.ts'
-import type { RemoteStore } from '../../../src/sdk/store.ts'
+import { connect, op, type Store, type WatchEvent } from '../../../src/sdk/index.ts'
 import type { Fetch } from '../../../src/sdk/transport/exchange.ts'
 import { startApiFixture } from '../../api/api-fixture.ts'
 import { secrets } from '../../support/bootstrap.ts'
@@ -26,7 +26,8 @@ it('every listing is the same in frames and in JSON', async () => {
       const headers = new Headers(init.headers)
       if (form === 'json') headers.set('Accept', headers.get('Accept')?.replace(rowFramesType, '') ?? '')
       const response = await fetch(url, { ...init, headers })
-      if (url.includes('/keys?')) typesByForm[form].add(response.headers.get('Content-Type'))
+      if (url.includes('/keys?') || (url.endsWith('/transactions') && headers.get('Accept') !== msgpackType))
+        typesByForm[form].add(response.headers.get('Content-Type'))
       return response
     }
     const client = connectRemote(
@@ -44,7 +45,9 @@ it('every listing is the same in frames and in JSON', async () => {
     { key: 'grüße/😀', value: new Uint8Array(50_000).fill(255), contentType: 'image/png' },
     { key: 'leased', value: 'v', lease: (await withFrames.lease('1m')).id },
   ])
-  const readAll = async (store: RemoteStore) => {
+  const readAll = async (client: typeof withFrames) => {
+    const store = client.store('default')
+    const gets = ['\ufeffmark', 'none', 'leased', 'many/7'].map((key) => op.get('default', key))
     await using mirror = await store.mirror()
     const firstPage = await store.list({ limit: 3 })
     const snapshot = await snapshotOf(store)
@@ -56,19 +59,25 @@ it('every listing is the same in frames and in JSON', async () => {
       children: await Array.fromAsync(store.children()),
       pages: await Array.fromAsync(store.pages({ delimiter: '/', limit: 3 })),
       lists: [firstPage, await store.list({ limit: 3, cursor: firstPage.cursor })],
+      gets: await client
+        .transaction()
+        .onSuccess(...gets)
+        .commit(),
       mirror: [...mirror],
       snapshot,
       lastText: snapshot.findLast((event) => event.type === 'set')?.text(),
     }
   }
-  const results = await readAll(store)
+  const results = await readAll(withFrames)
   expect(results.snapshot).toHaveLength(1003)
   // Comparing the text is much quicker for the large value.
   const textOf = (data: object) =>
     JSON.stringify(data, (_, part) => (part instanceof Uint8Array ? part.join() : part))
-  expect(textOf(results)).toBe(textOf(await readAll(withJson.store('default'))))
+  expect(textOf(results)).toBe(textOf(await readAll(withJson)))
   expect(typesByForm.frames).toEqual(new Set([rowFramesType]))
-  expect(typesByForm.json).toEqual(new Set(['application/x-ndjson', 'application/json; charset=utf-8']))
+  expect(typesByForm.json).toEqual(
+    new Set(['application/x-ndjson', 'application/json; charset=utf-8', msgpackType]),
+  )
 })
 
 it("a watch's snapshot comes in small frames, and only to a client that accepts them", async () => {
@@ -143,6 +152,14 @@ it('a page fails wherever it is cut or changed', async () => {
   expect(await readFrom(page, list)).toMatchObject({ entries: [{ key: 'a' }, { key: 'b' }], cursor: 'next' })
   for (const body of damaged(page))
     await expect(readFrom(body, list)).rejects.toMatchObject({ code: 'internal' })
+})
+
+it('getMany fails wherever its frame is cut or changed, and if a row is missing', async () => {
+  const fields = { succeeded: true, revision: 1 }
+  const getMany = (store: Store) => store.getMany(['a', 'b'])
+  expect(await readFrom(frameOf('ab', fields), getMany)).toEqual([Uint8Array.of(97), Uint8Array.of(98)])
+  for (const body of [...damaged(frameOf('ab', fields)), frameOf('a', fields)])
+    await expect(readFrom(body, getMany)).rejects.toMatchObject({ code: 'internal' })
 })
 
 it('a snapshot fails wherever its frame is cut or changed', async () => {
