@@ -9,7 +9,7 @@ const prefix = 'examples/services/api/'
 /** Yields the addresses of the live instances whenever they change. */
 async function* discover(store: Store): AsyncGenerator<readonly string[], void> {
   const addresses = new Map<string, string>()
-  for await (const event of store.watch({ prefix, snapshot: true })) {
+  for await (const event of await store.watch({ prefix, snapshot: true })) {
     if (event.type === 'set') addresses.set(event.key, event.text())
     else if (event.type === 'delete' || event.type === 'expire') addresses.delete(event.key)
     else if (event.type === 'reset') addresses.clear()

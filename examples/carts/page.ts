@@ -42,7 +42,7 @@ async function showOrders(from?: string): Promise<void> {
 async function follow(): Promise<void> {
   await showOrders()
   element('#cart').textContent = 'empty'
-  for await (const event of store.watch({ key: `${prefix}cart/open`, snapshot: true })) {
+  for await (const event of await store.watch({ key: `${prefix}cart/open`, snapshot: true })) {
     if (event.type === 'progress') continue
     element('#cart').textContent = event.type === 'set' ? describe(Items.parse(event.json())) : 'empty'
     if (event.type !== 'set') await showOrders()

@@ -45,7 +45,7 @@ export class RateLimiterTrivet extends StoreAbstract {
    * TTL. If `milliseconds` is 0, a new key does not expire.
    */
   async _upsert(key: string, points: number, milliseconds: number, isForced = false): Promise<PointCount> {
-    const expiry = milliseconds > 0 ? expiringIn(milliseconds) : { ttl: 'none' }
+    const expiry = milliseconds <= 0 ? { ttl: 'none' } : expiringIn(milliseconds)
     if (isForced) {
       await this.#store.set(key, String(points), expiry)
       return { points }

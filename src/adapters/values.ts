@@ -1,5 +1,8 @@
 // Converts values and TTLs between a store and the libraries that the adapters serve.
 
+import { TrivetError } from '../sdk/index.ts'
+import { type Duration, millisecondsOf } from '../sdk/support/duration.ts'
+
 type Expiry = { readonly ttl: number | 'none' } | { readonly expires: number }
 
 /**
@@ -20,6 +23,19 @@ export function textOf(value: Uint8Array): string {
 }
 
 /**
+ * Converts a `ttl` to milliseconds. A number counts in the library's unit, also as text, which is how an
+ * environment variable gives it. Throws `invalid-request` for what is neither a number nor a duration.
+ */
+export function ttlToMilliseconds(ttl: Duration, unitMs = 1): number {
+  const count = typeof ttl === 'string' && ttl.trim() !== '' ? Number(ttl) : ttl
+  const ttlMs =
+    typeof count === 'number' && !Number.isNaN(count) ? count * unitMs : millisecondsOf(ttl, 'ttl')
+  if (!Number.isNaN(ttlMs)) return ttlMs
+  const message = `ttl must be a number, or a duration such as 1h; it is ${String(ttl) || 'empty'}`
+  throw new TrivetError('invalid-request', message, { field: 'ttl' })
+}
+
+/**
  * Returns the expiry options for a TTL of any number of milliseconds, including a fraction, zero, centuries
  * or `Infinity`.
  */
@@ -28,10 +44,11 @@ export function expiringIn(ttlMs: number): Expiry {
   return ttlMs <= maxTtlMs ? { ttl: Math.ceil(ttlMs) } : expiringAt(Date.now() + ttlMs)
 }
 
-/**
- * Returns the expiry options for any time, in milliseconds since 1970. `NaN` means that the key never
- * expires.
- */
+/** Returns the expiry options for any time, in milliseconds since 1970. Throws `invalid-request` for `NaN`. */
 export function expiringAt(epochMs: number): Expiry {
+  if (Number.isNaN(epochMs))
+    throw new TrivetError('invalid-request', 'An expiry must be a number or a valid date; it is NaN', {
+      field: 'expires',
+    })
   return epochMs <= maxExpiryTime ? { expires: Math.max(epochMs, 1) } : { ttl: 'none' }
 }

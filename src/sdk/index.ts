@@ -78,6 +78,7 @@ export type {
   RevertResult,
   UndoCounts,
 } from './model/undo-types.ts'
+export type { Watch } from './model/watch.ts'
 export type {
   AppKey,
   ChangeMemberOptions,
@@ -96,7 +97,7 @@ export type {
 export type { AuditOptions, UsageOptions } from './rest/audit.ts'
 export type { AppChanges, StoreChanges, StoreSettings } from './rest/settings.ts'
 export type { Store } from './store.ts'
-export type { Duration, DurationText } from './support/duration.ts'
+export type { Duration, DurationText, TemporalDuration, TemporalInstant } from './support/duration.ts'
 export type { GetRangeOptions, Transacted, Transaction, TransactOptions } from './transactions/transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transactions/transaction.ts'
 export type { TokenSource } from './transport/credentials.ts'

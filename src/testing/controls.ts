@@ -1,6 +1,8 @@
 // The public methods of a test cluster that are forwarded to its `MemoryCluster`. `simulate` calls them
 // directly, and `startCluster` sends messages to a worker thread.
 
+import { isTemporalDuration } from '../sdk/support/duration.ts'
+import { durationToMs } from './options.ts'
 import type { Cluster } from './types.ts'
 
 const syncMethods = [
@@ -43,5 +45,11 @@ function checkArguments(method: string, args: readonly unknown[]): readonly unkn
     throw new TypeError(
       `An argument of cluster.${method}() is a client, and must be the name that cluster.client() got`,
     )
-  return args
+  return args.map(withDurationsInMs)
+}
+
+/** Converts a `Temporal.Duration` in an argument, because it cannot be sent to the thread of a cluster. */
+function withDurationsInMs(arg: unknown): unknown {
+  if (isTemporalDuration(arg)) return durationToMs(arg)
+  return isTemporalDuration(Object(arg).for) ? { ...Object(arg), for: durationToMs(Object(arg).for) } : arg
 }

@@ -2,8 +2,8 @@
 // without its faults.
 
 import { inspect } from 'node:util'
-import { formatDuration, parseDuration } from '../protocol/duration.ts'
-import type { Duration } from '../sdk/support/duration.ts'
+import { formatDuration } from '../protocol/duration.ts'
+import { type Duration, isTemporalDuration, millisecondsOf } from '../sdk/support/duration.ts'
 import type { ClusterOptions, FaultKind, SimulateOptions } from './types.ts'
 
 export const faultKinds: readonly FaultKind[] = [
@@ -31,7 +31,7 @@ const isFaultKindList = arrayValidatorOf((value) => faultKinds.some((kind) => ki
 
 export const durationRule: OptionRule = [
   "a duration such as '5s'",
-  (value) => ['string', 'number'].includes(typeof value),
+  (value) => ['string', 'number'].includes(typeof value) || isTemporalDuration(value),
 ]
 
 export const clusterRules: Readonly<Record<keyof ClusterOptions, OptionRule>> = {
@@ -83,8 +83,8 @@ const maxDurationMs = 36_500 * 86_400_000
  * durations from random numbers.
  */
 export function durationToMs(duration: Duration): number {
-  const ms = typeof duration === 'number' ? duration : parseDuration(duration)
-  if (ms !== undefined && ms >= 0 && ms <= maxDurationMs) return ms
+  const ms = millisecondsOf(duration, 'duration')
+  if (ms >= 0 && ms <= maxDurationMs) return ms
   throw new TypeError(
     `The duration must be milliseconds or a text such as '5s', from 0 to ${formatDuration(maxDurationMs)}; got ${inspect(duration)}`,
   )

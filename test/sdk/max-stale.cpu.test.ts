@@ -132,8 +132,8 @@ describe('a read that accepts data up to maxStale old', () => {
       expect(await new KeyvTrivet(store, { maxStale }).get('k')).toBe('old')
       expect(await new KeyvTrivet(store, { maxStale }).has('k')).toBe(true)
       expect(await new Keyv5Trivet(store, { maxStale }).get('k')).toBe('old')
-      expect(await trivetDriver({ store, maxStale }).getKeys()).toEqual(['k'])
-      expect(() => trivetDriver({ store, maxStale: 'soon' })).toThrow('maxStale must be')
+      expect(await trivetDriver({ store, base: '', maxStale }).getKeys()).toEqual(['k'])
+      expect(() => trivetDriver({ store, base: '', maxStale: 'soon' })).toThrow('maxStale must be')
     }))
 
   it('the Next.js cache treats a page as expired if it was rendered from stale data just after its tag was revalidated', () =>

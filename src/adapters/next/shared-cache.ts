@@ -8,7 +8,7 @@ import { toMilliseconds } from '../../sdk/support/duration.ts'
 import { isTransient } from '../../sdk/support/failures.ts'
 import { abortable } from '../../sdk/support/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
-import { expiringIn } from '../values.ts'
+import { expiringIn, ttlToMilliseconds } from '../values.ts'
 import { deleteSomeKeys, isQuotaExceeded, type RevalidationDurations, TagInvalidations } from './tags.ts'
 
 export type NextCacheOptions = {
@@ -18,8 +18,8 @@ export type NextCacheOptions = {
    * they share their tags.
    */
   readonly prefix?: string | undefined
-  /** The longest time for which an entry is kept, in milliseconds. Default: 30 days. */
-  readonly ttl?: number | undefined
+  /** The longest time for which an entry is kept. Default: 30 days. */
+  readonly ttl?: Duration | undefined
   /** How long a request waits for the cluster before it continues without it. Default: 1 s. */
   readonly timeout?: Duration | undefined
   /**
@@ -70,7 +70,6 @@ type WriteOptions = { readonly expireSeconds: number | undefined; readonly usesC
  */
 let lastOutageAt = 0
 
-const defaultTtlMs = 30 * 86_400_000
 /**
  * A timeout ends after this many ticks of an interval timer, instead of after a fixed time. Ticks do not
  * accumulate while rendering blocks the event loop. So a slow render is not mistaken for a slow cluster.
@@ -105,20 +104,14 @@ export class SharedCache<Entry extends WithStartTime> {
   readonly #isDuringNextBuild = process.env['NEXT_PHASE'] === 'phase-production-build'
 
   constructor(options: NextCacheOptions) {
-    const {
-      store,
-      prefix = 'next/',
-      ttl = defaultTtlMs,
-      timeout = '1s',
-      memoryBytes = 32 * 2 ** 20,
-    } = options
+    const { store, prefix = 'next/', ttl = '30d', timeout = '1s', memoryBytes = 32 * 2 ** 20 } = options
+    this.entryTtlMs = ttlToMilliseconds(ttl)
     this.tagInvalidations = new TagInvalidations({
       store,
       prefix: `${prefix}tag/`,
-      entryTtlMs: ttl,
+      entryTtlMs: this.entryTtlMs,
       evictEntries: () => this.#evictEntries(),
     })
-    this.entryTtlMs = ttl
     this.#store = store
     this.#prefix = prefix
     this.#clusterCallTimeoutMs = toMilliseconds(timeout, 'timeout')

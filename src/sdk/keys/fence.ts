@@ -8,9 +8,9 @@ export type FenceOptions = {
   /**
    * A lock, or its `check`. The write takes effect only while the lock is held, even if the holder has not
    * yet noticed that it lost the lock. Otherwise the call rejects with `condition-failed`, whose `field` is
-   * `fence`.
+   * `fence`. An explicit `undefined` is `invalid-request`.
    */
-  readonly fence?: { readonly check: TransactionCondition } | TransactionCondition | undefined
+  readonly fence?: { readonly check: TransactionCondition } | TransactionCondition
 }
 
 /**

@@ -1,6 +1,9 @@
 // Turns a value into the JSON that is stored, and refuses a value whose contents JSON would lose.
 
-import { isInstance } from '../support/runtime.ts'
+import { isInstance, tagOf } from '../support/runtime.ts'
+
+/** The kinds of objects that may have no fields. JSON stores a boxed primitive as its value. */
+const storableTags = new Set(['Object', 'Number', 'Boolean', 'DOMException'])
 
 /** Like `jsonText`, but also throws a `TypeError` for a part that JSON would store as `{}`, such as a `Map`. */
 export function losslessJsonText(key: string, value: unknown): string {
@@ -38,8 +41,8 @@ function toSafeNumber(key: string, integer: bigint): number {
 }
 
 /**
- * Throws a `TypeError` if the value has a collection, a promise or an `ArrayBuffer` whose contents are not in
- * its fields. An empty one is refused too, so that the mistake shows in the first test. The value must have no cycle.
+ * Throws a `TypeError` if the value has an object whose contents are not in its fields, such as a `Map` or a
+ * `File`. An empty one is refused too, so that the mistake shows in the first test. The value must have no cycle.
  */
 export function refuseHiddenContents(key: string, value: unknown): void {
   // A program stores an error only on its rare path, so no first test would show a refusal.
@@ -50,9 +53,9 @@ export function refuseHiddenContents(key: string, value: unknown): void {
   for (const part of parts) refuseHiddenContents(key, part)
   if (parts.length > 0 || Array.isArray(json)) return
   const isPromise = 'then' in json
-  if (!isPromise && !(Symbol.iterator in json) && !isInstance(json, 'ArrayBuffer')) return
+  if (!isPromise && !(Symbol.iterator in json) && storableTags.has(tagOf(json))) return
   const type = Object(json)[Symbol.toStringTag] ?? json.constructor?.name
-  const advice = isPromise ? 'await it' : 'convert it to an array or a plain object'
+  const advice = isPromise ? 'await it' : 'convert it to text, an array or a plain object'
   throw new TypeError(
     `The value of ${JSON.stringify(key)} has a ${type}, which JSON would store as {}; ${advice}`,
   )

@@ -1,7 +1,7 @@
 // Validates the option `maxStale`, and applies the default of the store or client to a read.
 
-import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
+import { millisecondsOf } from '../support/duration.ts'
 import type { ReadOptions, StalenessOptions } from './types.ts'
 
 /** The longest duration that the text form of a duration can express, in milliseconds. */
@@ -13,7 +13,7 @@ const maxDurationMs = 999_999_999_999
  */
 export function maxStaleOf({ maxStale }: StalenessOptions, defaultMs = 0): number {
   if (maxStale === undefined) return defaultMs
-  const maxStaleMs = typeof maxStale === 'number' ? maxStale : (parseDuration(maxStale) ?? Number.NaN)
+  const maxStaleMs = millisecondsOf(maxStale, 'maxStale')
   if (Number.isFinite(maxStaleMs) && maxStaleMs >= 0) return Math.min(Math.floor(maxStaleMs), maxDurationMs)
   throw invalidMaxStaleError(
     `maxStale must be a duration such as 100ms or 5s, or milliseconds; it is ${String(maxStale)}`,

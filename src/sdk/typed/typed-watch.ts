@@ -3,6 +3,7 @@
 
 import { markAsLastOfRevision, progressEvent } from '../model/revision-ends.ts'
 import type { Entry, WatchEvent } from '../model/types.ts'
+import { awaitableWatch, type Watch } from '../model/watch.ts'
 
 type SetEvent = Extract<WatchEvent, { readonly type: 'set' }>
 
@@ -19,14 +20,14 @@ type TypedView<T> = {
 }
 
 export function typedWatch<T>(
-  events: AsyncIterable<WatchEvent>,
+  events: Watch<WatchEvent>,
   view: TypedView<T>,
-): AsyncIterable<TypedWatchEvent<T>> {
+): Watch<TypedWatchEvent<T>> {
   const typedEvents = convertEvents(events, view)
   // Starts the generator, and discards the dummy event that it yields first. A generator that has not started
   // skips its `finally` block, so leaving the loop before the first event would not end the watch.
   void typedEvents.next()
-  return typedEvents
+  return awaitableWatch(typedEvents, events)
 }
 
 async function* convertEvents<T>(

@@ -15,7 +15,7 @@ export async function revert(
   const { key, prefix, all, by, includeMinted, asOf, includeExpired, signal, onProgress } = options
   checkUnicode(key ?? '', 'key')
   for (const text of [prefix ?? []].flat()) checkUnicode(text, 'prefix')
-  const to = formatPoint(await resolvePoint(backend, store, options.to, options), 'to')
+  const to = formatPoint(await resolvePoint(backend, store, options.to, 'to', options), 'to')
   if (to === undefined)
     throw new TrivetError('invalid-request', 'to must be a revision, a time or a duration', { field: 'to' })
   const query = {

@@ -46,7 +46,7 @@ const exercised = '5 1048576,5 condition-failed true'
 const adapters = `async function adapters(client, load) {
   const store = client.store('default')
   await new (await load('trivet-sdk/keyv')).KeyvTrivet(store).set('a/keyv', '')
-  await (await load('trivet-sdk/unstorage')).trivetDriver({ store }).setItemRaw('a/unstorage', Buffer.of(1))
+  await (await load('trivet-sdk/unstorage')).trivetDriver({ store, base: '' }).setItemRaw('a/unstorage', Buffer.of(1))
   await new (await load('trivet-sdk/level')).TrivetLevel({ client, prefix: 'a/' }).put('level', 'v')
   const sessions = (await load('trivet-sdk/session')).fastifySessions({ store, prefix: 'a/' })
   await new Promise((done) => sessions.set('session', {}, done))

@@ -1,5 +1,6 @@
 // Values whose contents JSON would lose are refused, on every way into the store.
 
+import { createSecretKey } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { op } from '../../../src/sdk/index.ts'
@@ -37,6 +38,11 @@ it.each<[string, unknown]>([
   ['URLSearchParams', new URLSearchParams('a=1')],
   ['ArrayBuffer', new ArrayBuffer(1)],
   ['Bag', new Bag()],
+  ['File', new File(['a picture'], 'me.png')],
+  ['Blob', new Blob(['a picture'])],
+  ['RegExp', /^shop/],
+  ['Response', new Response('text')],
+  ['KeyObject', createSecretKey(Buffer.from('key'))],
   ['Set', { toJSON: () => ({ tags: new Set([1]) }) }],
 ])('a value with a %s is refused', async (type, part) => {
   for (const write of writes)
@@ -61,4 +67,10 @@ it('an error is stored with its fields, even if one of them has hidden contents'
     await write({ state: 'failed', error })
     expect(await store.getJson('k')).toEqual({ state: 'failed', error: { status: 429, headers: {} } })
   }
+})
+
+it('an error, a boxed number and an instance without fields are stored', async () => {
+  const value = [new Error('no'), new DOMException('no'), Object(1), new (class Empty {})()]
+  await store.setJson('k', value)
+  expect(await store.getText('k')).toBe('[{},{},1,{}]')
 })

@@ -1,9 +1,38 @@
 // Scenarios of watches and mirrors.
 
 import { SchemaError, type WatchEvent } from '../../../src/sdk/index.ts'
-import { assertEqual, assertRefused, collect, type Scenarios } from './scenario.ts'
+import { assertEqual, assertRefused, collect, firstChange, numbers, type Scenarios } from './scenario.ts'
 
 export const watchScenarios: Scenarios = {
+  'an awaited watch reports every later change, also of another client': async ({ store, other }) => {
+    const watches = await Promise.all([
+      store.watch(),
+      store.watch({ snapshot: true }),
+      store.typed(numbers).watch({ snapshot: true }),
+    ])
+    await other.set('job', '1')
+    await other.delete('job')
+    await other.set('last', '2')
+    for (const events of watches) {
+      const changes: string[] = []
+      for await (const event of events) {
+        if ('key' in event) changes.push(`${event.type} ${event.key}`)
+        if ('key' in event && event.key === 'last') break
+      }
+      assertEqual(changes, ['set job', 'delete job', 'set last'])
+    }
+  },
+
+  'awaiting a watch loses no event, and rejects if the watch cannot begin': async ({ store }) => {
+    await store.set('there', '')
+    const watch = store.watch({ snapshot: true })
+    await watch
+    assertEqual((await firstChange(await watch))?.type, 'set')
+    await store.watch({ key: [] })
+    const aborted = store.watch({ signal: AbortSignal.abort('enough') })
+    assertEqual(await aborted.then(undefined, (reason: unknown) => reason), 'enough')
+  },
+
   'a watch delivers each change once, in order, and starts with a snapshot on request': async ({
     store,
     other,

@@ -13,7 +13,7 @@ import {
 } from '../../../src/sdk/transport/exchange.ts'
 import { defaultExchange } from '../../../src/sdk/transport/global-exchange.ts'
 
-const dispatcher = Symbol.for('undici.globalDispatcher.1')
+const dispatcher = Symbol.for('undici.globalDispatcher.2')
 type Dispatcher = { dispatch(options: { readonly path: string }, handler: object): boolean }
 const globals = globalThis as { [dispatcher]?: Dispatcher }
 
