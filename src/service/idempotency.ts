@@ -122,6 +122,7 @@ function boundsToHash({ start, end }: KeyRangeBounds): readonly string[] {
   return [start, end].map((bound) => (bound === undefined ? '' : toBase64(bound)))
 }
 
+/** Leaves out `expires`, because a retry loses that field at an older node, or during a hold. */
 function hashCondition(hasher: Hash, condition: TransactionCondition): void {
   if (condition.type === 'range') {
     const { type, store, prefix, count, maxRevision } = condition

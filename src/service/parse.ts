@@ -8,7 +8,7 @@ import type { AccessTarget } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
 import { unpackRun } from '../store/model/write-runs.ts'
 import { idempotencyKeyInBatch, isIdempotencyKey } from './idempotency.ts'
-import { parseExpiryOrKeep } from './input/expiry.ts'
+import { parseExpectedExpiry, parseExpiryOrKeep } from './input/expiry.ts'
 import { type InputDialect, InputReader, isObject } from './input/input.ts'
 import { definitionOf, type KeyOperation, type KeyWrite, operations } from './operations.ts'
 import { invalid, requireTrivetError, withOperationPosition } from './refusals.ts'
@@ -26,7 +26,7 @@ export type StandaloneOperation = {
 export const writeIdFields = ['seq', 'idempotencyKey', 'batchIdempotencyKey']
 const nonTransactionWriteFields = ['ifRevision', 'ifAbsent', ...writeIdFields]
 const runFields = new Set(['op', 'store', 'writes', 'contentType', 'ttl', 'expires', 'lease'])
-const conditionFields = new Set(['store', 'key', 'revision', 'exists', 'value'])
+const conditionFields = new Set(['store', 'key', 'revision', 'expires', 'exists', 'value'])
 const rangeConditionFields = new Set(['store', 'prefix', 'start', 'end', 'count', 'maxRevision'])
 
 type AllowedFields = { readonly inTransaction: ReadonlySet<string>; readonly alone: ReadonlySet<string> }
@@ -178,6 +178,11 @@ export function parseCondition(rawCondition: unknown, dialect: InputDialect): Tr
   input.allowOnly(conditionFields)
   const target = { store: input.string('store'), key: input.utf8('key') }
   const type = input.exactlyOneOf(['revision', 'exists', 'value'])
+  if (input.has('expires')) {
+    if (type !== 'revision') throw invalid('expires', 'expires must be given together with revision')
+    const expires = parseExpectedExpiry(input.string('expires'))
+    return { type, ...target, revision: input.integer(type, 0), expires }
+  }
   if (type === 'revision') return { type, ...target, revision: input.integer(type, 0) }
   if (type === 'exists') return { type, ...target, exists: input.boolean(type) }
   return { type, ...target, value: input.bytes(type) }

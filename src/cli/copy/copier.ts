@@ -7,7 +7,7 @@ import type { StoreDescription } from '../../protocol/stores.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { isLeasedOrLock } from '../../sdk/keys/lock-keys.ts'
 import { clusterTimeOf } from '../../sdk/model/fields.ts'
-import { check, type Operation, op } from '../../sdk/model/operations.ts'
+import { check, checkUntouched, type Operation, op } from '../../sdk/model/operations.ts'
 import { ForgottenReads, type TransactionOutcome } from '../../sdk/model/results.ts'
 import type { Entry } from '../../sdk/model/types.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
@@ -289,7 +289,7 @@ export class Copier {
     ]
     const outcome: TransactionOutcome = await this.#client
       .transaction()
-      .if(...movedEntries.map(({ key, revision }) => check.revision(sourceStore, key, revision)))
+      .if(...movedEntries.map((entry) => checkUntouched(sourceStore, entry.key, entry)))
       .if(
         ...pendingWrites.map(({ result, targetRevision }) =>
           check.revision(targetStore, result.to, targetRevision),
@@ -319,8 +319,8 @@ export class Copier {
 
   /**
    * Gives a moved key the expiry that its source had when it was deleted. Another client may have changed
-   * that expiry with `touch` after the move had read it. The move's conditions cannot detect that, because a
-   * `touch` keeps the key's revision.
+   * that expiry with `touch` after the move had read it. That passes the move's conditions only while an
+   * upgrade to command version 12 is unfinished.
    */
   async #applyRenewedExpiry(
     { entry, result, targetRevision }: PendingWrite,

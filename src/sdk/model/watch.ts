@@ -12,7 +12,10 @@ export type Watch<Event> = AsyncIterable<Event> & PromiseLike<AsyncIterable<Even
  * Every watch gets an event as soon as it has its position, if only `progress`, and misses nothing from then on. So
  * an `await` reads the first event, and keeps it for the loop. With `begun`, it waits for that instead.
  */
-export function awaitableWatch<Event>(events: AsyncIterable<Event>, begun?: PromiseLike<unknown>): Watch<Event> {
+export function awaitableWatch<Event>(
+  events: AsyncIterable<Event>,
+  begun?: PromiseLike<unknown>,
+): Watch<Event> {
   const source = events[Symbol.asyncIterator]()
   let firstRead: Promise<IteratorResult<Event>> | undefined
   let isFirstTaken = false

@@ -1,6 +1,8 @@
 // Sends the consecutive sets and deletes of a transaction packed (`protocol/packed-writes.ts`), and falls back to
 // plain operations for older nodes (`older-nodes.ts`). Packed and plain writes are the same request to a node, so a
 // retry may switch between them under one id.
+//
+// The same nodes refuse `expires` in a condition, so the plain form also leaves that out.
 
 import { maxPackedKeyBytes, readPackedWrites } from '../../protocol/packed-writes.ts'
 import { operationLimits } from '../../protocol/rest.ts'
@@ -16,8 +18,8 @@ type Write = SetOperation | DeleteOperation
 const minRunLength = 4
 
 /**
- * Encodes a transaction. `estimatedBytes` is the initial size of the buffer. `buildPlainBody` is set if the body
- * has packed writes.
+ * Encodes a transaction. `estimatedBytes` is the initial size of the buffer. `buildPlainBody` is set if an older
+ * node would refuse the body.
  */
 export function packTransaction(
   transaction: TransactionRequest,
@@ -26,11 +28,23 @@ export function packTransaction(
   const { conditions, onSuccess, onFailure } = transaction
   const lists = { conditions, onSuccess: withRuns(onSuccess), onFailure: withRuns(onFailure) }
   const hasRuns = lists.onSuccess.length + lists.onFailure.length < onSuccess.length + onFailure.length
-  if (!hasRuns || Object.values(lists).some((parts) => parts.some(hasByteOrderMark)))
-    return packTransactionBody(transaction, { isPacked: false, estimatedBytes })
+  const hasExpiries = conditions.some((condition) => 'expires' in condition)
+  const plainOptions = { isPacked: false, estimatedBytes }
+  if (!hasRuns && !hasExpiries) return packTransactionBody(transaction, plainOptions)
+  if (Object.values(lists).some((parts) => parts.some(hasByteOrderMark))) {
+    const plain = packTransactionBody(
+      { ...transaction, conditions: conditions.map(withoutExpiry) },
+      plainOptions,
+    )
+    if (!hasExpiries) return plain
+    return {
+      ...packTransactionBody(lists, { isPacked: true, estimatedBytes }),
+      buildPlainBody: () => plain.body,
+    }
+  }
   const encoded = packTransactionBody(lists, { isPacked: true, estimatedBytes })
   // The plain body is made from the packed one, because the application may have changed its buffers by then.
-  return { ...encoded, buildPlainBody: () => pack(withoutRuns(requireFields(unpack(encoded.body)))) }
+  return { ...encoded, buildPlainBody: () => pack(plainFormOf(requireFields(unpack(encoded.body)))) }
 }
 
 /** `unpack` drops the mark from the start of a long text, so an older node would get another key. */
@@ -90,9 +104,13 @@ function isPackable(operation: Operation): operation is Write {
   return typeof key === 'string' && 3 * key.length <= maxPackedKeyBytes
 }
 
-/** Returns a transaction with plain operations. */
-function withoutRuns(packedFields: ResponseFields): ResponseFields {
+function withoutExpiry(condition: object): object {
+  return { ...condition, expires: undefined }
+}
+
+function plainFormOf(packedFields: ResponseFields): ResponseFields {
   const fields: Record<string, unknown> = { ...packedFields, packed: undefined }
+  fields['if'] = readObjectList(fields, 'if').map(withoutExpiry)
   for (const name of ['then', 'else']) fields[name] = readObjectList(fields, name).flatMap(plainOperationsOf)
   return fields
 }

@@ -19,10 +19,7 @@ type TypedView<T> = {
   decode(entry: Entry): Promise<{ readonly value: T } | undefined>
 }
 
-export function typedWatch<T>(
-  events: Watch<WatchEvent>,
-  view: TypedView<T>,
-): Watch<TypedWatchEvent<T>> {
+export function typedWatch<T>(events: Watch<WatchEvent>, view: TypedView<T>): Watch<TypedWatchEvent<T>> {
   const typedEvents = convertEvents(events, view)
   // Starts the generator, and discards the dummy event that it yields first. A generator that has not started
   // skips its `finally` block, so leaving the loop before the first event would not end the watch.

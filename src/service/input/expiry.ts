@@ -4,7 +4,7 @@
 import { parseDuration } from '../../protocol/duration.ts'
 import { parseTime } from '../../protocol/time.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
-import type { FixedExpiry, Ttl } from '../../store/model/commands.ts'
+import type { ExpectedExpiry, FixedExpiry, Ttl } from '../../store/model/commands.ts'
 import { isLeaseId, type LeaseExpiry } from '../../store/model/leases.ts'
 import { asWallTime } from '../../store/model/times.ts'
 import { invalid } from '../refusals.ts'
@@ -62,4 +62,12 @@ export function parseExpiryOrKeep(input: ExpiryInput): {
   return input.ttl === 'keep' && (input.expires ?? input.lease) === undefined
     ? { ttl: 'keep' }
     : parseExpiry(input)
+}
+
+/** Parses the field `expires` of a condition. */
+export function parseExpectedExpiry(text: string): ExpectedExpiry {
+  if (text === 'none' || text === 'lease') return text
+  const time = parseTime(text)
+  if (time !== undefined && time >= 0) return asWallTime(time)
+  throw invalid('expires', 'expires must be the time that a read has given, or none, or lease')
 }

@@ -4,12 +4,20 @@
 import assert from 'node:assert/strict'
 import { type AuditReport, minVersionForAction, permissionByReportedAction } from '../model/audit.ts'
 import { maxKeyBytes } from '../model/bounds.ts'
-import type { Condition, DueRecord, RequestId, RestoreStep, TransactionCondition } from '../model/commands.ts'
+import type {
+  Condition,
+  DueRecord,
+  ExpectedExpiry,
+  RequestId,
+  RestoreStep,
+  TransactionCondition,
+} from '../model/commands.ts'
 import { featureVersions, supports } from '../model/features.ts'
 import { maxGrantsOfToken } from '../model/grant-changes.ts'
 import type { KeyOwner } from '../model/history.ts'
 import { isName } from '../model/names.ts'
 import type { AppChanges, StoreChanges, StoreDefinition } from '../model/stores.ts'
+import { asWallTime } from '../model/times.ts'
 import type { Grant, GrantRemoval, Principal, TokenDefinition, TokenHolder } from '../model/tokens.ts'
 import { isUserQuota, type UserQuota } from '../model/user-quota.ts'
 import { maxStoreNumber } from '../rows/row-keys.ts'
@@ -97,12 +105,31 @@ function unpackRequestId(requestId: unknown): RequestId {
 
 export const requestId: Shape<RequestId> = { pack: packRequestId, unpack: unpackRequestId }
 
+/** A condition without an expiry has the same bytes in every version. */
+const expectedExpiryShape = flattened<ExpectedExpiry | undefined>({
+  pack: (expires) => (expires === undefined ? [] : [expires]),
+  unpack(packed, version) {
+    const fields = fieldsOf(packed)
+    if (fields.length === 0) return undefined
+    assert(fields.length === 1 && supports(version, 'expiryConditions'), 'A condition has too many fields')
+    const [expires] = fields
+    if (expires === 'none' || expires === 'lease') return expires
+    assert(isCount(expires), 'expires must be a time, none or lease')
+    return asWallTime(expires)
+  },
+})
+
 export const rangeConditionCode = 4
 
 const conditionVariants = variants<TransactionCondition>({
   revision: [
     1,
-    { store: text, key: bytes, revision: checkedShape(isCount, 'revision must be a whole number') },
+    {
+      store: text,
+      key: bytes,
+      revision: checkedShape(isCount, 'revision must be a whole number'),
+      expires: expectedExpiryShape,
+    },
   ],
   exists: [
     2,

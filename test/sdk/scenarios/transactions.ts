@@ -38,6 +38,29 @@ export const transactionScenarios: Scenarios = {
     assertEqual(await isMet(), false)
   },
 
+  'a touch conflicts with a transaction that has seen the expiry, and with no other': async ({
+    store,
+    other,
+    transact,
+  }) => {
+    await store.set('old', 'Ann', { ttl: '1m' })
+    let runCount = 0
+    let renewed: Date | undefined
+    await transact(async (tx) => {
+      const entry = await tx.getEntry(store, 'old')
+      if (runCount++ === 0) renewed = (await other.touch('old', { ttl: '24h' }))?.expires
+      tx.set(store, 'new', entry?.value ?? '', { expires: entry?.expires })
+      // Changing the date must not change the condition.
+      entry?.expires?.setTime(0)
+    })
+    assertEqual([runCount, (await store.getEntry('new'))?.expires], [2, renewed])
+    await transact(async (tx) => {
+      tx.set(store, 'new', (await tx.getText(store, 'old')) ?? '')
+      await other.touch('old', { ttl: `${24 + runCount++}h` })
+    })
+    assertEqual(runCount, 3)
+  },
+
   'a write with an idempotency key counts once': async ({ store, other, transaction }) => {
     // The idempotency keys are random, because they belong to the token, which all scenarios share.
     const named = (name: string) => ({ idempotencyKey: `"${name}"\\${unique}` })

@@ -221,3 +221,14 @@ it.each(['3', '344', '44', '31', '3x'])('refuses the packed results %s for a set
   ])
   expect(() => read(packed)).toThrow()
 })
+
+it.each(['k', '\ufeff'.padEnd(100, 'k')])(
+  'an older node gets the conditions of transact without their expiry',
+  async (key) => {
+    const { client, store, bodies } = clientOf('old', 'old')
+    await api.store.set(key, 'v')
+    await client.transact(async (tx) => tx.set(store, 'copy', (await tx.getEntry(store, key))?.value ?? ''))
+    expect(bodies.map((body) => JSON.stringify(body).includes('"expires":"none"'))).toEqual([true, false])
+    expect(await store.getText('copy')).toBe('v')
+  },
+)

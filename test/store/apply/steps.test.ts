@@ -3,6 +3,7 @@ import { splitIntoFetchGroups } from '../../../src/store/apply/steps.ts'
 import { emptySum, RowWriter } from '../../../src/store/engine/digest.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import { noOffsets } from '../../../src/store/model/times.ts'
 import { LeaseTable } from '../../../src/store/tables/leases.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../src/store/tables/tokens.ts'
@@ -18,6 +19,7 @@ function readContextOf(bytes: number, valueBytes: number) {
     tokens: new TokenTable([]),
     clusterMaxValueBytes: valueBytes,
     expiryCutoff: 0,
+    offsets: noOffsets,
     commandVersion: 3,
     tombstones: new TombstoneTable(new RowWriter(emptySum)),
     limits: formatLimits,

@@ -135,7 +135,8 @@ export function areKeyConditionsMet(
   return transaction.if.every((condition, at) => {
     if (isRangeCondition(condition)) return true
     const location = partLocations?.conditions[at]
-    return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
+    const record = undefinedIfExpired(location && records.get(location.name), readContext)
+    return isMet(condition, record, readContext.offsets)
   })
 }
 
