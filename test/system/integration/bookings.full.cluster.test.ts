@@ -5,7 +5,6 @@ import type { Client } from '../../../src/sdk/index.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { clientOf, crashLeader, startProcessCluster, yieldToStarts } from '../../support/process-cluster.ts'
-import { report } from './rollout.ts'
 
 const store = 'default'
 
@@ -49,7 +48,7 @@ it('16 callers book random intervals while the leader is killed, and no two book
 
   await using client = clientOf(cluster)
   const bookings = await Array.fromAsync(client.store(store).entries(), (entry) => [entry.key, entry.text()])
-  report(`${counts.calls} calls, ${counts.runs} runs, ${bookings.length} bookings`)
+  process.stdout.write(`${counts.calls} calls, ${counts.runs} runs, ${bookings.length} bookings\n`)
   expect(bookings.flat()).toEqual(bookings.flat().toSorted())
   expect(bookings.map((interval) => interval.join('-'))).toEqual(booked.toSorted())
   expect(counts.runs).toBeGreaterThan(counts.calls)

@@ -374,8 +374,9 @@ function chooseTransaction(
 }
 
 /**
- * Picks a transaction that checks a range of two keys, and writes one of them. The condition has a revision
- * shortly before `revision`, so that often just one key is too new.
+ * Picks a transaction that checks a range of two keys, and writes one of them. Half of the conditions expect an
+ * empty range, where any overlooked key shows. The others have a revision shortly before `revision`, so that
+ * often just one key is too new.
  */
 function chooseRangeTransaction(
   random: Random,
@@ -391,11 +392,9 @@ function chooseRangeTransaction(
   return {
     type: 'transaction',
     steps: [{ type: 'set', key: random.pick(keys), value: newValue() }],
-    range: {
-      keys,
-      count: random.pick([0, 1, 1, 2, 2]),
-      maxVersion: Math.max(0, revision - random.below(30)),
-    },
+    range: random.happens(0.5)
+      ? { keys, count: 0, maxVersion: 0 }
+      : { keys, count: 1 + random.below(2), maxVersion: Math.max(0, revision - random.below(30)) },
   }
 }
 
