@@ -14,14 +14,15 @@ function matchesOf(text: string, pattern: RegExp): string[] {
   return Array.from(text.matchAll(pattern), ([, match = '']) => match)
 }
 
-/** The texts in backticks that begin the rows of a page's tables. */
-function rowHeadsOf(page: string): string[] {
-  const cells = matchesOf(read(page), /^\| (\[?`[^|]+)/gm)
+/** The texts in backticks that begin the rows of tables. */
+function rowHeadsOf(markdown: string): string[] {
+  const cells = matchesOf(markdown, /^\| (\[?`[^|]+)/gm)
   return cells.flatMap((cell) => matchesOf(cell, /`([^`]+)`/g))
 }
 
 describe('docs/troubleshooting.md', () => {
-  const heads = rowHeadsOf('docs/troubleshooting.md')
+  const page = read('docs/troubleshooting.md')
+  const heads = rowHeadsOf(page)
   const alerts = matchesOf(read('deploy/alerts.yml'), /alert: (\w+)/g)
 
   it('docs/troubleshooting.md has a row for every alert', () => {
@@ -34,13 +35,12 @@ describe('docs/troubleshooting.md', () => {
     expect(heads.length).toBeGreaterThan(50)
     expect(heads.filter((text) => !alerts.includes(text) && !source.includes(text))).toEqual([])
   })
-})
 
-describe('docs/reference/findings.md', () => {
-  it('docs/reference/findings.md has a row for every problem code that a node can report', () => {
+  it('docs/troubleshooting.md has a row for every problem code that a node can report', () => {
     const [union = ''] = matchesOf(read('src/protocol/diagnosis.ts'), /type ProblemCode =(.*?)\n\n/gs)
     const codes = matchesOf(union, /\| '([a-z-]+)'/g)
     expect(codes).toContain('member-down')
-    expect(rowHeadsOf('docs/reference/findings.md')).toEqual(expect.arrayContaining(codes))
+    const [, table = ''] = page.split('\n### Codes\n')
+    expect(rowHeadsOf(table)).toEqual(expect.arrayContaining(codes))
   })
 })

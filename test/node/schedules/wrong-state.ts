@@ -1,5 +1,5 @@
 // A cluster in which one node's state goes wrong, with the faults around it and an operator who follows "The
-// members' states differ" of `docs/reference/findings.md` (rule 9).
+// members' states differ" of `docs/troubleshooting.md` (rule 9).
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Node } from '../../../src/node/node.ts'

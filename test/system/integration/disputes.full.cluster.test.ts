@@ -1,5 +1,5 @@
 // Real processes whose states differ without a majority: the commands that must not settle that by themselves, and
-// the steps of "The members' states differ" in `docs/reference/findings.md` (rule 9).
+// the steps of "The members' states differ" in `docs/troubleshooting.md` (rule 9).
 
 import { cp, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
