@@ -89,6 +89,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
     value: [configDefaults.valueBytes, maxValueBytes],
     'content type': [maxContentTypeLength],
     TTL: [maxTtlMs],
+    'in the pages of a batch': [pageLimits.keys, pageLimits.bytes],
     'in a batch with its transactions': [maxPartsOfBatch],
     'ranges that a transaction reads': [limits.listedKeys, limits.rangeKeyBytes],
     'operations in a batch or transaction': [limits.operations],
