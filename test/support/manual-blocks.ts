@@ -68,7 +68,6 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/deploying.md' },
     { page: 'docs/operating.md', headings: ["Check the cluster's health", 'Restart a node', 'Members'] },
     { page: 'docs/recovery.md', headings: ['Replace a machine', 'Under the systemd service'] },
-    { page: 'docs/upgrading.md' },
     { page: 'docs/troubleshooting.md', headings: ['A node is not ready'] },
   ],
   'test/system/integration/mattermost-and-spin.cluster.test.ts': [

@@ -1,5 +1,5 @@
 // Test cases that upgrade from an earlier release and roll back. They follow "Upgrade with Helm" in
-// docs/upgrading.md and docs/reference/old-upgrades.md.
+// docs/kubernetes.md, and "From 0.7.7 or earlier" in docs/deploying.md.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

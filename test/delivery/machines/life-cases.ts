@@ -108,7 +108,7 @@ async function takeOver(): Promise<void> {
     await run(back, /restart n\d.*Upgrades are held/s)
     await run('machine on 1 trivet deploy --help', /--install-only/)
     await run(deploy, /restart n\d.*Upgrades are held/s)
-    await follow('upgrading', 'Finish an upgrade')
+    await follow('deploying', 'Finish an upgrade')
     assert.doesNotMatch(await run('trivet status'), /is open|--hold-upgrade/)
     await fails(back, /way back to 0.8.0 is closed/)
   })
@@ -156,7 +156,7 @@ async function upgradeDeployed(): Promise<void> {
     diff -q - ~/trivet/deploy/trivet-backup.service`
   await besideWriter(async () => {
     await follow(
-      'upgrading',
+      'deploying',
       'Upgrade with systemd',
       /Trivet [\d.]+-\w+ with Node [\d.]+ is replaced by Trivet \S+ with Node \d.*3 of 3/s,
     )
@@ -164,7 +164,7 @@ async function upgradeDeployed(): Promise<void> {
     await run(compareUnit)
     await run(`${oldDeploy} && ${backUp}`, /restart n\d.*3 of 3/s)
     await run(deploy, /restart n\d.*3 of 3/s)
-    await follow('upgrading', 'Finish an upgrade')
+    await follow('deploying', 'Finish an upgrade')
     await withoutRestart(() => follow('deploying', 'Renew the certificates'))
   })
   await run(`${backUp} && ${deploy} --backup n1`, /nothing to do/)

@@ -205,7 +205,7 @@ it("the deployment guide's steps renew the certificates while a client writes, w
 })
 
 it("the manual's steps upgrade the nodes one by one with --hold-upgrade, and then remove the flag", async () => {
-  const stdout = await later(take('docs/upgrading.md', 'Upgrade with systemd').join('\n'))
+  const stdout = await later(commandsOf('Upgrade'))
   expect(stdout.match(/\] restart n\d/g)).toHaveLength(8)
   // This cluster already has the newest command version, so the flag shows only in the first status.
   expect(stdout.match(/--hold-upgrade on/g)).toHaveLength(1)
