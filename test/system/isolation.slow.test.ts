@@ -1,4 +1,4 @@
-// Tests rows of the table "Isolation" in docs/reference/guarantees.md. Another client writes at a chosen moment
+// Tests rows of the table "Isolation" in docs/concepts.md. Another client writes at a chosen moment
 // in the middle of each call.
 
 import { readFile } from 'node:fs/promises'

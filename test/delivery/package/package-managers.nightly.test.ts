@@ -1,4 +1,4 @@
-// Follows docs/installing.md with the latest npm, pnpm, Yarn and Bun, whose defaults keep changing.
+// Follows docs/getting-started.md with the latest npm, pnpm, Yarn and Bun, whose defaults keep changing.
 
 import { mkdir, mkdtemp, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -9,7 +9,7 @@ import { commitAll, root, run, works } from './package-user.ts'
 
 const folder = await mkdtemp(join(tmpdir(), 'trivet-managers-'))
 const clone = join(folder, 'trivet')
-const page = 'docs/installing.md'
+const page = 'docs/getting-started.md'
 const byTarball = textOf(page, 'From a tarball', 'sh')
 const byGit = textOf(page, 'From a git URL', 'sh')
 const markdown = await readFile(join(root, page), 'utf8')
