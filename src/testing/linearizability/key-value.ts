@@ -45,7 +45,7 @@ export type TransactionStep = Exclude<KeyOperation, { type: 'expire' }> & {
  * Met if exactly `count` of the keys exist, and none has a version above `maxVersion`. `keys` is sorted, and has
  * every key that any client may write from its first to its last key.
  */
-export type RangeCondition = {
+type RangeCondition = {
   readonly keys: readonly string[]
   readonly count: number
   readonly maxVersion: number
