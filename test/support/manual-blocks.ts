@@ -81,7 +81,6 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/migrating.md' },
     { page: 'docs/spin.md' },
     { page: 'docs/gitops.md' },
-    { page: 'docs/dashboard.md' },
     { page: 'docs/security.md' },
     { page: 'docs/redis.md' },
     { page: 'docs/reference/redis.md' },

@@ -1,4 +1,4 @@
-// Defines which of the node's stats Prometheus sees, and under which names. `docs/reference/metrics.md` says
+// Defines which of the node's stats Prometheus sees, and under which names. `docs/operating.md` says
 // which metrics to monitor.
 
 import type { NodeMetrics, QueueLevel } from '../../node/status-api.ts'

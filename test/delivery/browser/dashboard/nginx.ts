@@ -15,7 +15,7 @@ export function nginxTests(): void {
     await using cluster = await startProcessCluster({ nodes: 1, threads: 2, seconds: 120 })
     await using admin = clientOf(cluster)
     for (let at = 0; at < 60; at++) await admin.store('default').set(`large/${at}`, new Uint8Array(1_000_000))
-    const location = textOf('docs/dashboard.md', 'Serve the dashboard through a proxy', 'nginx')
+    const location = textOf('docs/operating.md', 'Serve the dashboard through a proxy', 'nginx')
       .replace('http://127.0.0.1:7001', cluster.url('n1'))
       .replace('proxy_http_version 1.1', `proxy_http_version ${version}`)
     const port = await freePorts(1)
