@@ -76,7 +76,6 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   ],
   'test/delivery/docs/commands.full.cluster.test.ts': [
     { page: 'docs/history.md' },
-    { page: 'docs/login.md' },
     { page: 'docs/limits.md' },
     { page: 'docs/migrating.md' },
     { page: 'docs/spin.md' },

@@ -28,16 +28,16 @@ const pages = [...new Set(examples.map(({ page }) => page))]
 
 /**
  * These pages get the first node, and all others the second. The page on history comes first, because it names
- * revisions. It and the page on logins create stores that pages of the second node create too.
+ * revisions. It creates stores that pages of the second node create too.
  */
-const pagesOfFirstNode = new Set(['docs/history.md', 'docs/login.md'])
+const pagesOfFirstNode = new Set(['docs/history.md'])
 
 /** The pages that need more than a node. */
 const specialPages: Readonly<Record<string, (blocks: readonly Block[], node: Node) => Promise<void>>> = {
-  'docs/login.md': followLogin,
   'docs/migrating.md': followMigrating,
   'docs/operating.md': followOperating,
   'docs/recovery.md': followRecovery,
+  'docs/security.md': followSecurity,
   'docs/spin.md': followSpin,
 }
 
@@ -71,6 +71,16 @@ it.each(pages)('the commands in %s print the output that the page shows', async 
   const followPage = specialPages[page] ?? follow
   await followPage(blocks, pagesOfFirstNode.has(page) ? first : second)
 })
+
+/** The logins get the first node, because they create a store that pages of the second node create too. */
+async function followSecurity(blocks: readonly Block[], node: Node): Promise<void> {
+  const isLogin = ({ section }: Block): boolean => section === 'Login with OIDC'
+  await follow(
+    blocks.filter((block) => !isLogin(block)),
+    node,
+  )
+  await followLogin(blocks.filter(isLogin), first)
+}
 
 async function followLogin(blocks: readonly Block[], node: Node): Promise<void> {
   await save('new.yml', loginRule())
@@ -207,7 +217,7 @@ function patternOf(shown: string): RegExp {
 }
 
 function loginRule(): string {
-  return textOf('docs/login.md', 'Set up a login', 'yaml').replace('https://id.example.com', issuer.url)
+  return textOf('docs/security.md', 'Set up a login', 'yaml').replace('https://id.example.com', issuer.url)
 }
 
 async function startNode(settings: object = {}): Promise<Node> {

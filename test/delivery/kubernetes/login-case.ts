@@ -48,9 +48,9 @@ export async function login(trivet: Installation): Promise<void> {
   say('the service account of the second rule writes, and another is refused')
 }
 
-/** The login rule for Kubernetes that docs/login.md shows. */
+/** The login rule for Kubernetes that docs/security.md shows. */
 function ruleOfManual(): object {
-  const block = blocksOf('docs/login.md').find(({ text }) => text.includes('/kubernetes.io/namespace'))
+  const block = blocksOf('docs/security.md').find(({ text }) => text.includes('/kubernetes.io/namespace'))
   const [rule] = parse(block?.text ?? '').logins
   say(`the rule of the manual: ${JSON.stringify(rule)}`)
   return rule

@@ -178,7 +178,7 @@ const recipeRule = textOf('docs/recipes.md', recipeHeading, 'yaml')
 const groupRule = printedRules().get('Keycloak') ?? ''
 const logins = [
   ruleOf('users', recipeRule),
-  ruleOf('setup', textOf('docs/login.md', 'Set up a login', 'yaml')),
+  ruleOf('setup', textOf('docs/security.md', 'Set up a login', 'yaml')),
   ruleOf('group', groupRule),
   ruleOf('role', groupRule.replace(/contains: .*/, 'contains: { /realm_access/roles: writer }')),
   // This rule shows that only `azp` keeps the wiki out.

@@ -168,7 +168,7 @@ it('has test JWTs for every provider in the manual', () => {
 })
 
 it('every rule for users in the manual names the application that has asked for the JWT', () => {
-  const rules = ['docs/login.md', 'docs/reference/login.md', 'docs/recipes.md']
+  const rules = ['docs/security.md', 'docs/recipes.md']
     .flatMap((page) => blocksOf(page))
     .filter(({ language, text }) => language === 'yaml' && text.includes('{sub}'))
   expect(rules).not.toEqual([])
@@ -177,7 +177,7 @@ it('every rule for users in the manual names the application that has asked for 
 
 describe.each(Object.entries(providers))('the rule for %s', (name, { admitted, refused }) => {
   it("the documented login rule accepts its provider's JWT without a warning, and refuses altered claims", async () => {
-    const reader = new ConfigReader('login.md', printed.get(name)?.replace('logins:', '') ?? '', {})
+    const reader = new ConfigReader('security.md', printed.get(name)?.replace('logins:', '') ?? '', {})
     const [rule] = readLogins(reader, reader.root, {})
     if (rule === undefined || reader.errors.length > 0) throw new Error(reader.errors.join('\n'))
     // The issuer is replaced by a plain key set, because the test must not read the token of a pod that it
