@@ -76,7 +76,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   ],
   'test/delivery/docs/commands.full.cluster.test.ts': [
     { page: 'docs/history.md' },
-    { page: 'docs/limits.md' },
+    { page: 'docs/configuration.md' },
     { page: 'docs/migrating.md' },
     { page: 'docs/spin.md' },
     { page: 'docs/gitops.md' },

@@ -39,6 +39,12 @@ function read(path: string): string {
   return readFileSync(resolve(import.meta.dirname, '../../..', path), 'utf8')
 }
 
+/** The sections of the page on configuration with these headings. */
+function sectionsOf(...headings: readonly string[]): string {
+  const sections = read('docs/configuration.md').split('\n## ')
+  return sections.filter((text) => headings.some((heading) => text.startsWith(`${heading}\n`))).join('\n')
+}
+
 const units: Readonly<Record<string, number>> = {
   KiB: 1024,
   MiB: 1024 ** 2,
@@ -83,7 +89,7 @@ function expectRows(text: string, expected: Figures): void {
 }
 
 it("every limit in the docs' tables equals the constant in the source", () => {
-  expectRows(read('docs/limits.md'), {
+  expectRows(sectionsOf('Quotas', 'Limits'), {
     'allowance for locks': [limits.lockKeys, limits.lockBytes],
     key: [maxKeyBytes],
     value: [configDefaults.valueBytes, maxValueBytes],
@@ -153,7 +159,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
 })
 
 it("the docs' example limits for a user with a 1% share equal 1% of the limits in the source", () => {
-  expectRows(read('docs/reference/limits.md'), {
+  expectRows(sectionsOf('What one user can take'), {
     resource: [1],
     'number of leases': [onePercent(leases['leases of a token'])],
     'keys on leases': [onePercent(leases['leased keys of a token'])],
