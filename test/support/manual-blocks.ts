@@ -82,7 +82,6 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/gitops.md' },
     { page: 'docs/security.md' },
     { page: 'docs/redis.md' },
-    { page: 'docs/reference/redis.md' },
     { page: 'docs/recipes.md' },
     { page: 'docs/troubleshooting.md' },
     { page: 'docs/operating.md' },
