@@ -98,7 +98,11 @@ it('a WATCH/MULTI/EXEC from a client of the Spin framework may wait over ten sec
 it.each(['before', 'after'])(
   "the manual's retry after cas-failed applies a change once, if the swap in doubt arrives %s another writer's",
   async (order) => {
-    const start = textOf('docs/spin.md', 'A swap reports `cas-failed`, but was written', 'json')
+    const start = textOf(
+      'docs/spin-and-mattermost.md',
+      'A swap reports `cas-failed`, but was written',
+      'json',
+    )
     await other.send(['SET', 'account', start])
     const read = async (client: RespClient) => JSON.parse(String(await client.send('GET account')).slice(1))
     /** Follows the manual up to the swap's EXEC. Returns false if the change is applied already. */

@@ -71,14 +71,14 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/troubleshooting.md', headings: ['A node is not ready'] },
   ],
   'test/system/integration/mattermost-and-spin.cluster.test.ts': [
-    { page: 'docs/mattermost.md' },
-    { page: 'docs/spin.md', language: 'ts' },
+    { page: 'docs/spin-and-mattermost.md', headings: ['Mattermost Apps'] },
+    { page: 'docs/spin-and-mattermost.md', language: 'ts' },
   ],
   'test/delivery/docs/commands.full.cluster.test.ts': [
     { page: 'docs/history.md' },
     { page: 'docs/configuration.md' },
     { page: 'docs/migrating.md' },
-    { page: 'docs/spin.md' },
+    { page: 'docs/spin-and-mattermost.md' },
     { page: 'docs/gitops.md' },
     { page: 'docs/security.md' },
     { page: 'docs/redis.md' },

@@ -38,7 +38,7 @@ const specialPages: Readonly<Record<string, (blocks: readonly Block[], node: Nod
   'docs/operating.md': followOperating,
   'docs/recovery.md': followRecovery,
   'docs/security.md': followSecurity,
-  'docs/spin.md': followSpin,
+  'docs/spin-and-mattermost.md': followSpin,
 }
 
 let directory: string
@@ -130,7 +130,7 @@ async function followRecovery(blocks: readonly Block[], node: Node): Promise<voi
 }
 
 async function followSpin(blocks: readonly Block[], node: Node): Promise<void> {
-  await save('spin.toml', textOf('docs/spin.md', 'Run `spin up` with Trivet', 'toml'))
+  await save('spin.toml', textOf('docs/spin-and-mattermost.md', 'Run `spin up` with Trivet', 'toml'))
   await mkdir(join(directory, '.spin'))
   const database = new DatabaseSync(join(directory, '.spin/sqlite_key_value.db'))
   database.exec(`

@@ -175,7 +175,7 @@ it("the docs' example limits for a user with a 1% share equal 1% of the limits i
 })
 
 it('the docs give the correct limits for Mattermost apps', () => {
-  const [, section = ''] = /^## Limits\n(.*?)\n## /ms.exec(read('docs/mattermost.md')) ?? []
+  const [, section = ''] = /^### Limits of apps\n(.*?)\n##/ms.exec(read('docs/spin-and-mattermost.md')) ?? []
   expectRows(section, {
     'value of an app': [mattermostValueBytes],
     'apps in a cluster': [limits.apps],

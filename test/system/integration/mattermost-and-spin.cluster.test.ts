@@ -152,13 +152,13 @@ describe('a Spin component', () => {
 })
 
 describe('the documentation', () => {
-  function examplesOn(page: string): readonly Block[] {
-    return examplesFor(import.meta.filename).filter((block) => block.page === page)
+  function examplesUnder(section: string): readonly Block[] {
+    return examplesFor(import.meta.filename).filter((block) => block.section === section)
   }
 
-  it('the examples in docs/mattermost.md work as written', async () => {
+  it("the manual's examples for Mattermost work as written", async () => {
     await using reader = await Reader.open(cluster)
-    const examples = examplesOn('docs/mattermost.md')
+    const examples = examplesUnder('Mattermost Apps')
     expect(examples.length).toBeGreaterThan(5)
     for (const example of examples) {
       const printed = await reader.run(example)
@@ -166,9 +166,9 @@ describe('the documentation', () => {
     }
   })
 
-  it('the examples in docs/spin.md work as written', async () => {
+  it("the manual's examples for Spin work as written", async () => {
     await using reader = await Reader.open(cluster)
-    const programs = examplesOn('docs/spin.md')
+    const programs = examplesUnder('Spin')
     expect(programs).toHaveLength(1)
     for (const example of programs) expect(await reader.run(example)).toBe(example.prints)
   })
