@@ -1,5 +1,5 @@
 // `trivet/testing`: temporary clusters with fault injection, for testing applications that use Trivet
-// (docs/testing-your-service.md).
+// (docs/testing.md).
 
 export { startCluster } from './real-time/start-cluster.ts'
 export type {

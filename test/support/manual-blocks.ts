@@ -87,7 +87,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/operating.md' },
     { page: 'docs/recovery.md' },
     { page: 'docs/reference/command-line.md' },
-    { page: 'docs/testing-your-service.md' },
+    { page: 'docs/testing.md' },
   ],
 }
 
