@@ -50,7 +50,7 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
     { page: 'docs/getting-started.md' },
   ],
   'test/delivery/docs/gitops.full.cluster.test.ts': [
-    { page: 'docs/gitops.md', headings: ['From a commit to a running program'] },
+    { page: 'docs/command-line.md', headings: ['From a commit to a running program'] },
   ],
   'test/delivery/docs/sdk.full.slow.test.ts': [
     { page: 'docs/concepts.md', language: 'ts' },
@@ -77,16 +77,14 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   'test/delivery/docs/commands.full.cluster.test.ts': [
     { page: 'docs/history.md' },
     { page: 'docs/configuration.md' },
-    { page: 'docs/migrating.md' },
+    { page: 'docs/command-line.md' },
     { page: 'docs/spin-and-mattermost.md' },
-    { page: 'docs/gitops.md' },
     { page: 'docs/security.md' },
     { page: 'docs/redis.md' },
     { page: 'docs/recipes.md' },
     { page: 'docs/troubleshooting.md' },
     { page: 'docs/operating.md' },
     { page: 'docs/recovery.md' },
-    { page: 'docs/reference/command-line.md' },
     { page: 'docs/testing.md' },
   ],
 }

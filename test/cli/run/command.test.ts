@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { createProgram } from '../../../src/cli/program.ts'
 
-it('trivet run gives its command 10 s between SIGTERM and SIGKILL by default, as docs/gitops.md says', () => {
+it('trivet run gives its command 10 s between SIGTERM and SIGKILL by default, as docs/command-line.md says', () => {
   const program = createProgram(
     () => undefined,
     () => undefined,

@@ -34,7 +34,7 @@ const pagesOfFirstNode = new Set(['docs/history.md'])
 
 /** The pages that need more than a node. */
 const specialPages: Readonly<Record<string, (blocks: readonly Block[], node: Node) => Promise<void>>> = {
-  'docs/migrating.md': followMigrating,
+  'docs/command-line.md': followCommandLine,
   'docs/operating.md': followOperating,
   'docs/recovery.md': followRecovery,
   'docs/security.md': followSecurity,
@@ -94,7 +94,7 @@ async function followLogin(blocks: readonly Block[], node: Node): Promise<void> 
   )
 }
 
-async function followMigrating(blocks: readonly Block[], node: Node): Promise<void> {
+async function followCommandLine(blocks: readonly Block[], node: Node): Promise<void> {
   const redis = await startRedis()
   onTestFinished(redis.close)
   const commands = ['MSET a 1 b 2 c 3', 'HSET d field 4', 'CONFIG SET requirepass password']

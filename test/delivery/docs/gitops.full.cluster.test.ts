@@ -1,4 +1,4 @@
-// The recipe of docs/gitops.md, run as written: from commits in a git repository to two programs, also through a failover.
+// The recipe of docs/command-line.md, run as written: from commits in a git repository to two programs, also through a failover.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +16,7 @@ import { clientOf, startProcessCluster } from '../../support/process-cluster.ts'
 const sdk = resolve(import.meta.dirname, '../../../src/sdk/index.ts')
 
 it("the GitOps guide's steps deliver a commit atomically, detect a manual edit, and undo a bad commit", async () => {
-  const rule = textOf('docs/gitops.md', 'From a commit to a running program', 'yaml')
+  const rule = textOf('docs/command-line.md', 'From a commit to a running program', 'yaml')
   const [tokens, commit, job, run, mirror, check, ...others] = examplesFor(import.meta.filename)
   if (!tokens || !commit || !job || !run || !mirror || !check || others.length > 0)
     throw new Error('The page has other steps')
