@@ -1,4 +1,4 @@
-// The ordinary programs, each for Trivet's SDK and for etcd. docs/performance.md describes them.
+// The ordinary programs, each for Trivet's SDK and for etcd. docs/internals/benchmarks.md describes them.
 
 import assert from 'node:assert/strict'
 import { on } from 'node:events'

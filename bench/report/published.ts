@@ -5,8 +5,6 @@ import { type Spread, spreadOf } from '../statistics.ts'
 import { type Figure, find, type Measured, type Sample, summarize } from './samples.ts'
 
 type Result<S> = {
-  /** The name of the result's files, without their ending. */
-  readonly name: string
   readonly facts: Readonly<Record<string, string>>
   readonly samples: readonly S[]
 }
@@ -146,54 +144,86 @@ type Row = {
   readonly of: (system: string) => Spread | undefined
 }
 
-/** The generated text of each page, by the name of its section. */
+/**
+ * The generated text of each page, by the name of its section. Without `others`, their sections are empty.
+ * Throws unless all runs are of one release and one machine.
+ */
 export function publishedSections(
   programs: Result<ProgramSample>,
-  { loads, failover }: LoadsResults,
+  others?: LoadsResults,
 ): Record<string, Record<string, string>> {
-  const measured = summarize(loads.samples)
+  if (others !== undefined) checkSameSetup(programs, others)
+  const measured = summarize(others?.loads.samples ?? [])
   const loadRows = (list: readonly Load[]): Row[] => list.map((load) => loadRow(measured, load))
   const programRows = (names: readonly ProgramName[], roundTripMs: number): Row[] =>
     names.map((name) => programRow(programs.samples, name, roundTripMs))
-  const failoverRows = failovers.map((load) => loadRow(summarize(failover.samples), load))
-  const version = trivetOf(loads)
-  const tableOf = (rows: readonly Row[], options: TableOptions = {}) =>
-    comparisonTable(rows, { version, ...options })
+  const failoverRows = failovers.map((load) => loadRow(summarize(others?.failover.samples ?? []), load))
   const allPrograms = Object.keys(tasks) as ProgramName[]
   const programTable = (roundTripMs: number): string =>
-    tableOf(programRows(allPrograms, roundTripMs), {
-      title: `round trip of ${roundTripMs} ms`,
-      version: trivetOf(programs),
-    })
+    comparisonTable(programRows(allPrograms, roundTripMs), { title: `round trip of ${roundTripMs} ms` })
   const summary = [
     ...programRows(['caller-at-leader', 'many-callers', 'bulk-load', 'listing'], 2),
-    ...failoverRows,
-    ...loadRows([idleMemory]),
+    ...(others === undefined ? [] : [...failoverRows, ...loadRows([idleMemory])]),
   ]
   const summaryTable = comparisonTable(summary, { withRange: false })
   const summaryMethod = [
-    'Three nodes of each system share one small machine, with fsync on. Compare only within a row.',
-    'For the first four rows, the benchmark imitates a network: it adds 2 ms to each round trip between nodes.',
-    'The other rows have no added delay. Each figure is the median of several runs.',
+    `These are medians of Trivet ${versionOf(programs, 'Trivet')}. Three nodes of each system share one small machine, with fsync on.`,
+    others === undefined
+      ? 'The benchmark adds 2 ms to each round trip between nodes.'
+      : 'For the first four rows, the benchmark adds 2 ms to each round trip between nodes.',
     ...(summaryTable.includes('inconclusive')
       ? ['_Inconclusive_ means that the runs varied so much that the results of the two systems overlap.']
       : []),
   ].join('\n')
+  const ofLoads = (caption: string, text: string): string =>
+    others === undefined ? '' : `${caption}\n\n${text}`
   return {
     'README.md': { speed: `${summaryTable}\n\n${summaryMethod}` },
     'docs/performance.md': {
+      method: methodOf(programs, others),
       near: programTable(2),
       far: programTable(20),
-      sdk: tableOf(loadRows(sdkLoads), { title: 'calls a second', others: ['etcd', 'NATS'] }),
-      http: tableOf(loadRows(httpLoads), { title: 'requests a second' }),
-      redis: tableOf(loadRows(redisLoads), { title: 'commands a second', others: ['redis-server'] }),
-      watch: tableOf(loadRows(watchLoads), { title: 'from a write to its event' }),
-      failover: tableOf(failoverRows, { version: trivetOf(failover) }),
-      recovery: tableOf(loadRows(starts)),
-      resources: tableOf(loadRows(resources), { title: 'for each node' }),
-      'large-requests': largeRequestTable(measured, version),
-      method: methodTable(programs, { loads, failover }),
+      sdk: ofLoads(
+        'One client calls the cluster as fast as it can. NATS is the key-value store of JetStream, and has no figure for linearizable gets:',
+        comparisonTable(loadRows(sdkLoads), { title: 'calls a second', others: ['etcd', 'NATS'] }),
+      ),
+      http: ofLoads(
+        'Without the SDK, each call is an HTTP request of its own. This load uses 64 connections to the leader:',
+        comparisonTable(loadRows(httpLoads), { title: 'requests a second' }),
+      ),
+      redis: ofLoads(
+        'Here `redis-server` is a single process that syncs each write to disk, and has no replicas to wait for:',
+        comparisonTable(loadRows(redisLoads), { title: 'commands a second', others: ['redis-server'] }),
+      ),
+      watch: ofLoads(
+        'This load makes 20 writes a second:',
+        comparisonTable(loadRows(watchLoads), { title: 'from a write to its event' }),
+      ),
+      failover: ofLoads('A signal kills or freezes the leader:', comparisonTable(failoverRows)),
+      recovery: ofLoads('Each time lasts until the node is ready:', comparisonTable(loadRows(starts))),
+      resources: ofLoads(
+        'Memory is resident memory, which includes mapped files:',
+        comparisonTable(loadRows(resources), { title: 'for each node' }),
+      ),
+      'large-requests': ofLoads(
+        'Each of these requests ran once, on a single node that was full of keys, tokens and leases. The delays vary widely:',
+        largeRequestTable(measured),
+      ),
     },
+  }
+}
+
+function checkSameSetup(programs: Result<unknown>, others: LoadsResults): void {
+  for (const [name, run] of Object.entries(others)) {
+    for (const fact of ['Trivet', 'etcd', 'Node', 'processor', 'memory']) {
+      const [expected, actual] = [programs, run].map((one) =>
+        fact === 'Trivet' || fact === 'etcd' ? versionOf(one, fact) : one.facts[fact],
+      )
+      if (actual === expected) continue
+      throw new Error(
+        `The run of ${name} has ${fact} ${actual}, but that of the programs has ${expected}: measure again.`,
+      )
+    }
   }
 }
 
@@ -217,8 +247,6 @@ function programRow(samples: readonly ProgramSample[], name: ProgramName, roundT
 
 type TableOptions = {
   readonly title?: string
-  /** The heading of Trivet's column. */
-  readonly version?: string
   /** The last column compares Trivet with the first of these systems. */
   readonly others?: readonly [string, ...string[]]
   readonly withRange?: boolean
@@ -226,7 +254,7 @@ type TableOptions = {
 
 function comparisonTable(
   rows: readonly Row[],
-  { title = '', version = 'Trivet', others = ['etcd'], withRange = true }: TableOptions = {},
+  { title = '', others = ['etcd'], withRange = true }: TableOptions = {},
 ): string {
   const lines = rows.map(({ label, figure, of }) => {
     const cell = (spread: Spread | undefined): string => {
@@ -246,7 +274,7 @@ function comparisonTable(
     ]
   })
   const rule = ['---', '---:', ...others.map(() => '---:'), '---']
-  return table([[title, version, ...others, `Trivet against ${others[0]}`], rule, ...lines])
+  return table([[title, 'Trivet', ...others, `Trivet against ${others[0]}`], rule, ...lines])
 }
 
 /**
@@ -266,46 +294,38 @@ export function compare(
   return lead > 1 / 1.1 ? 'tie' : `**${times(1 / lead)} ${isSize ? 'more' : 'slower'}**`
 }
 
-function largeRequestTable(measured: readonly Measured[], version: string): string {
+function largeRequestTable(measured: readonly Measured[]): string {
   const lines = Object.entries(largeRequests).map(([scenario, label]) => {
     const wait = find(measured, { group: 'worst-case', scenario, system: 'Trivet', figure: 'wait' })
     return [label, wait === undefined ? notMeasured : `${format(wait.median)} ms`]
   })
-  return table([
-    ['request at its limit', `slowest write in another store, ${version}`],
-    ['---', '---:'],
-    ...lines,
-  ])
+  return table([['request at its limit', 'slowest write in another store'], ['---', '---:'], ...lines])
 }
 
-function methodTable(programs: Result<ProgramSample>, { loads, failover }: LoadsResults): string {
+function methodOf(programs: Result<ProgramSample>, others: LoadsResults | undefined): string {
+  const { Node, processor, memory } = programs.facts
+  const roundsOf = ({ facts }: Result<unknown>): number => Number.parseInt(facts['rounds'] ?? '', 10)
+  const report = (label: string, name: string): string => `[${label}](../bench/results/${name}.md)`
+  const lines = [
+    `The figures are of Trivet ${versionOf(programs, 'Trivet')} on Node ${Node}, and of etcd ${versionOf(programs, 'etcd')}. The machine: ${processor}, ${memory} of memory.`,
+    `The ${report('ordinary programs', 'programs')} ran for ${roundsOf(programs)} rounds.`,
+  ]
+  if (others === undefined) return [...lines, 'The other loads have no figures for this version.'].join('\n')
+  const { loads, failover } = others
   const trials = failover.samples.filter(
     ({ scenario, system }) => scenario.endsWith('(SIGSTOP)') && system === 'Trivet',
   ).length
   const nats = loads.notes.map((note) => /^NATS is ([^,]+)/.exec(note)?.[1]).find(Boolean)
-  const rowOf = (label: string, run: Result<unknown>, rounds: string, moreVersions = ''): string[] => [
-    `[${label}](../bench/results/${run.name}.md)`,
-    rounds,
-    `${trivetOf(run)} on Node ${run.facts['Node']}, etcd ${versionOf(run, 'etcd')}${moreVersions}`,
-    `${run.facts['processor']}, ${run.facts['memory']} of memory`,
-  ]
-  const roundsOf = ({ facts }: Result<unknown>): number => Number.parseInt(facts['rounds'] ?? '', 10)
-  return table([
-    ['full report', 'rounds', 'versions', 'machine'],
-    ['---', '---', '---', '---'],
-    rowOf('ordinary programs', programs, `${roundsOf(programs)}`),
-    rowOf('failover', failover, `${trials}`),
-    rowOf('other loads', loads, `at least ${roundsOf(loads)}, unless noted`, `, NATS ${nats ?? notMeasured}`),
-  ])
+  return [
+    ...lines,
+    `Each ${report('failover', 'failover')} had ${trials} trials.`,
+    `The ${report('other loads', 'loads')} ran for at least ${roundsOf(loads)} rounds unless noted, with NATS ${nats ?? notMeasured}.`,
+  ].join('\n')
 }
 
 /** The version of a system in a run, without the commit or the flags that follow it. */
 function versionOf({ facts }: Result<unknown>, system: 'Trivet' | 'etcd'): string {
   return facts[system]?.split(',')[0] ?? notMeasured
-}
-
-function trivetOf(run: Result<unknown>): string {
-  return `Trivet ${versionOf(run, 'Trivet')}`
 }
 
 function format(value: number): string {
@@ -327,5 +347,5 @@ export function withSection(
   const from = page.indexOf(begin)
   const to = page.indexOf(end, from)
   if (from < 0 || to < 0) throw new Error(`The page has no line ${from < 0 ? begin : end}.`)
-  return `${page.slice(0, from)}${begin}\n\n${text}\n\n${page.slice(to)}`
+  return `${page.slice(0, from)}${[begin, text, page.slice(to)].filter(Boolean).join('\n\n')}`
 }

@@ -5,9 +5,9 @@ import { expect, it } from 'vitest'
 import { programs } from '../../bench/programs/all.ts'
 import { pinned } from './pinned-round-trips.ts'
 
-it('docs/performance.md shows the expected size and number of round trips of each benchmark workload', () => {
-  const page = readFileSync(new URL('../../docs/performance.md', import.meta.url), 'utf8')
-  const rows = [...page.matchAll(/^\| `([a-z-]+)` +\|.*\| +([\d,]+) \| +(\d+) \|$/gm)]
+it('docs/internals/benchmarks.md shows the expected size and number of round trips of each benchmark workload', () => {
+  const page = readFileSync(new URL('../../docs/internals/benchmarks.md', import.meta.url), 'utf8')
+  const rows = [...page.matchAll(/^\| `([a-z-]+)` +\|.*\| +([\d,]+) \| +([\d.]+) \|$/gm)]
   const published = rows.map(([, name, size = '', count]) => [
     name,
     [Number(size.replace(',', '')), Number(count)],

@@ -1,9 +1,13 @@
 // Tests the report of a benchmark run: aggregated rounds, ratios, the headline, charts, and the README's
 // table.
 
+import { mkdtempDisposableSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readOptions } from '../../bench/options.ts'
 import { drawCharts } from '../../bench/report/charts.ts'
+import { keepResults } from '../../bench/report/files.ts'
 import { headlineRows, targetRows } from '../../bench/report/headline.ts'
 import { groupTable, headlineTable } from '../../bench/report/markdown.ts'
 import { compare, notMeasured, publishedSections, withSection } from '../../bench/report/published.ts'
@@ -121,39 +125,71 @@ describe('the published tables', () => {
       { ...run, program: 'bulk-load', milliseconds: 1 },
       { ...run, program: 'bulk-load', round: 1, error: 'timeout' },
     ]
-    const result = { name: 'run', facts: {}, notes: [] }
+    const result = { facts: {}, notes: [] }
     const loads = { ...result, samples }
     const pages = publishedSections({ ...result, samples: runs }, { loads, failover: loads })
     expect(pages['README.md']?.['speed']).toContain('| 100 ms | 25 ms | **4.0 × slower** |')
     expect(pages['README.md']?.['speed']).toContain(`| Load 4 keys | ${notMeasured} |`)
   })
 
-  it('the published failovers come from their own run, and each table names the version of its run', () => {
-    const runOf = (version: string, milliseconds: number) => ({
-      name: version,
-      facts: { Trivet: version },
-      notes: [],
-      samples: [
-        {
-          group: 'failover',
-          scenario: 'the leader hung (SIGSTOP)',
-          system: 'Trivet',
-          figures: { milliseconds },
-        },
-      ],
-    })
-    const loads = runOf('1.0.0', 111)
-    const programs = {
-      name: 'programs',
-      facts: { Trivet: '3.0.0, commit abc', processor: 'Z80' },
-      samples: [],
+  const facts = { Trivet: '3.0.0', Node: 'v1', processor: 'Z80, 2 cores' }
+  const programs = { facts: { ...facts, Trivet: '3.0.0, commit abc' }, samples: [] }
+  const runOf = (milliseconds: number, otherFacts = {}) => ({
+    facts: { ...facts, ...otherFacts },
+    notes: [],
+    samples: [
+      sample('Trivet', { milliseconds }, { group: 'failover', scenario: 'the leader hung (SIGSTOP)' }),
+    ],
+  })
+
+  it('the published failovers come from their own run', () => {
+    const pages = publishedSections(programs, { loads: runOf(111), failover: runOf(222) })
+    expect(pages['docs/performance.md']?.['failover']).toContain('leader freezes | 222 ms')
+  })
+
+  it('each page names the measured version once', () => {
+    const pages = publishedSections(programs, { loads: runOf(111), failover: runOf(222) })
+    for (const sections of Object.values(pages)) {
+      expect(
+        Object.values(sections)
+          .join()
+          .match(/Trivet 3\.0\.0/g),
+      ).toHaveLength(1)
     }
-    const pages = publishedSections(programs, { loads, failover: runOf('2.0.0', 222) })
-    const { near, far, failover, method, ...others } = pages['docs/performance.md'] ?? {}
-    for (const table of [near, far]) expect(table).toContain('| Trivet 3.0.0 |')
-    expect(method).toMatch(/ordinary programs.*Trivet 3\.0\.0 .*Z80/)
-    expect(failover).toMatch(/Trivet 2\.0\.0.*leader freezes \| 222 ms/s)
-    for (const table of Object.values(others)) expect(table).toContain('Trivet 1.0.0')
+    expect(pages['docs/performance.md']?.['method']).toContain('Z80')
+  })
+
+  it.each([{ Trivet: '2.0.0' }, { Node: 'v2' }, { processor: 'Z80, 4 cores' }])(
+    'refuses to publish a run of another release or machine: %o',
+    (other) => {
+      const publish = (loads: object, failover: object) => () =>
+        publishedSections(programs, { loads: runOf(1, loads), failover: runOf(1, failover) })
+      expect(publish(other, {})).toThrow('The run of loads has')
+      expect(publish({}, other)).toThrow('The run of failover has')
+    },
+  )
+
+  it('empties the tables of the other loads if only the programs were measured', () => {
+    const pages = publishedSections(programs)
+    const sections = Object.entries(pages['docs/performance.md'] ?? {})
+    expect(sections.filter(([, text]) => text !== '').map(([name]) => name)).toEqual([
+      'method',
+      'near',
+      'far',
+    ])
+    expect(pages['README.md']?.['speed']).not.toContain('leader')
+  })
+
+  it('keeps a published run under an undated name, and removes the files of the run before', () => {
+    using directory = mkdtempDisposableSync(join(tmpdir(), 'trivet-'))
+    const at = (file: string) => join(directory.path, file)
+    const dated = ['0607-put.svg', '0607.json', '0607.md']
+    for (const file of [...dated, 'failover.md', 'loads-get.svg'])
+      writeFileSync(at(file), '![](0607-put.svg)')
+    keepResults(directory.path, { loads: at('0607.json'), failover: undefined })
+    keepResults(directory.path, { loads: at('loads.json') })
+    expect(readdirSync(directory.path).sort()).toEqual([...dated, 'loads-put.svg', 'loads.json', 'loads.md'])
+    expect(readFileSync(at('loads.md'), 'utf8')).toBe('![](loads-put.svg)')
   })
 
   it('publishing benchmark results replaces the table between two marker comments of a Markdown page', () => {

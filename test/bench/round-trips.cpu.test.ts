@@ -2,7 +2,7 @@
 // time, nothing else takes any time.
 //
 // A higher count makes the program slower on every real network, although no test on loopback shows it. After
-// a change that is meant to alter a count, update it in `pinned-round-trips.ts` and in docs/performance.md.
+// a change that is meant to alter a count, update it in `pinned-round-trips.ts` and in docs/internals/benchmarks.md.
 
 import { expect, it, vi } from 'vitest'
 import { programs } from '../../bench/programs/all.ts'
