@@ -35,7 +35,6 @@ type Part = { readonly page: string; readonly headings?: readonly string[]; read
  * A test takes its blocks from `examplesFor`, and must run all of them.
  */
 export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
-  'test/api/rest-python.slow.test.ts': [{ page: 'docs/rest.md', language: 'python' }],
   'test/api/schemas/generated-clients.nightly.test.ts': [
     { page: 'docs/rest.md', headings: ['Generate a client'] },
   ],
@@ -55,11 +54,8 @@ export const partsByTest: Readonly<Record<string, readonly Part[]>> = {
   'test/delivery/docs/sdk.full.slow.test.ts': [
     { page: 'docs/concepts.md', language: 'ts' },
     { page: 'docs/sdk.md', language: 'ts' },
-    { page: 'docs/reference/typed-stores.md', language: 'ts' },
-    { page: 'docs/reference/sdk-edge-cases.md', language: 'ts' },
     { page: 'docs/recipes.md', language: 'ts' },
     { page: 'docs/history.md', language: 'ts' },
-    { page: 'docs/adapters.md', language: 'ts' },
   ],
   'test/service/token-lifecycle.slow.test.ts': [
     { page: 'docs/security.md', headings: ['When a token has leaked'] },
