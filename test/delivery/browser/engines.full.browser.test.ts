@@ -6,7 +6,7 @@ import { blockedStorageTest, loginLinkTests, secretTests } from './dashboard/sec
 import { focusTests, reloadTests, walkTests } from './engines/dashboard.ts'
 import { fileTests } from './engines/files.ts'
 import { scenarioTests, sdkTests } from './engines/sdk.ts'
-import { follower, newTab, start, token } from './engines/session.ts'
+import { currentTab, follower, newTab, start, token } from './engines/session.ts'
 
 beforeAll(async () => {
   await import('../../../scripts/build-dashboard.ts')
@@ -31,7 +31,8 @@ describe.each(['Firefox', 'WebKit', 'Chromium'] as const)('in %s', (engine) => {
     ['under a sub-path', { subPath: '/kv' }],
   ] as const)('secrets, edits and backups %s', (_, proxy) => {
     secretTests({ ...secretsSetup, proxy })
-    lossTests({ ...secretsSetup, proxy })
+    // WebKit's driver hangs if it uses the mouse in a further tab.
+    lossTests({ ...secretsSetup, newTab: currentTab, proxy })
   })
   describe('the link of trivet dev', () => loginLinkTests({ ...secretsSetup, proxy: {} }))
 })

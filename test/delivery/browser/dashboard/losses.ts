@@ -41,6 +41,10 @@ export function lossTests(setup: Setup): void {
       await waitFor(tab, '//form[@class="editor"][not(@hidden)]')
       expect(proxy.requests.filter((request) => request.startsWith('PUT'))).toHaveLength(1)
       expect(await store.getText(name)).toBe('theirs')
+      // The browser would ask about an unsaved edit when the next test leaves the page.
+      await press(tab, 'Cancel')
+      await press(tab, 'Discard')
+      await waitFor(tab, '//button[.="Edit"]')
     },
   )
 

@@ -82,16 +82,23 @@ export async function inPage<Result>(code: string, ...args: readonly unknown[]):
   return result
 }
 
-/** Opens a tab until the end of the test. WebDriver has one current tab, so each action first selects this one. */
+/** Opens a tab until the end of the test. */
 export async function newTab(): Promise<Tab> {
   const previousHandle = await driver.getWindowHandle()
   await driver.switchTo().newWindow('tab')
   const handle = await driver.getWindowHandle()
-  const inTab = <Result>(action: () => Promise<Result>) => driver.switchTo().window(handle).then(action)
   onTestFinished(async () => {
-    await inTab(() => driver.close())
+    await driver.switchTo().window(handle)
+    await driver.close()
     await driver.switchTo().window(previousHandle)
   })
+  return currentTab()
+}
+
+/** WebDriver has one current tab, so each action of the result first selects this one. */
+export async function currentTab(): Promise<Tab> {
+  const handle = await driver.getWindowHandle()
+  const inTab = <Result>(action: () => Promise<Result>) => driver.switchTo().window(handle).then(action)
   return {
     goto: (url) => inTab(() => driver.get(url)),
     back: () => inTab(() => driver.navigate().back()),
