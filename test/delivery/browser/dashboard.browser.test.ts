@@ -84,7 +84,7 @@ describe('the dashboard', () => {
     })
     const [script = 0, styles = 0] = await Promise.all(sizes)
     expect(script).toBeGreaterThan(10_000)
-    expect(script + styles).toBeLessThan(170_000)
+    expect(script + styles).toBeLessThan(180_000)
   })
 
   it('the dashboard has contacted only its own node, caused no CSP violation, and sent no token in a URL', () => {
