@@ -123,8 +123,10 @@ export function copyOverlayRowsInRanges(
   ranges: readonly RecordRange[],
   isWanted = () => true,
 ): RowSource['overlay'] {
-  const starts = ranges.map(({ gte }) => rowName(gte)).sort()
-  const ends = ranges.map(({ lt }) => rowName(lt)).sort()
+  // A range that ends before its start would cancel out the ranges between its bounds.
+  const nonEmptyRanges = ranges.filter(({ gte, lt }) => gte.compare(lt) < 0)
+  const starts = nonEmptyRanges.map(({ gte }) => rowName(gte)).sort()
+  const ends = nonEmptyRanges.map(({ lt }) => rowName(lt)).sort()
   const isInRange = (name: string) =>
     countWhile(starts, (bound) => bound <= name) > countWhile(ends, (bound) => bound <= name) && isWanted()
   const rows = overlay.unflushedRowsWithin(starts[0] ?? '', ends.at(-1) ?? '', isInRange)

@@ -5,7 +5,7 @@
 import { expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
-import type { Command, Operation } from '../../../src/store/model/commands.ts'
+import type { Command, Operation, RangeCondition } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits, type Thresholds } from '../../../src/store/model/limits.ts'
 import { lockKeyMarker } from '../../../src/store/model/names.ts'
@@ -24,7 +24,8 @@ import {
 import { transaction } from '../random-logs/logs.ts'
 
 const token = tokens.admin.hash
-const stores = ['default', 'limited']
+const limitedStore = { name: 'limited', maxKeys: 30, maxBytes: 15_000 }
+const stores = ['default', limitedStore.name]
 const prefixes = ['', 'a', 'a1', 'ab', 'ab0', 'b', 'b3', 'c']
 const suffixes = ['', '\0', ...'0123456789', '1\0', `${lockKeyMarker}x`]
 const keys = ['a', 'ab', 'b'].flatMap((prefix) => suffixes.map((suffix) => prefix + suffix))
@@ -62,7 +63,24 @@ function drawCommands(random: Random): readonly Command[] {
     () => some(() => ({ type: 'deleteRange', token, ...drawRange(random) }), 2),
     () => [{ token, ...transaction([], some(operation, 12)) }],
     () => some(() => ({ type: 'collectRange' }), 3),
+    () => [
+      { type: 'dropStore', token, name: limitedStore.name },
+      { type: 'createStore', token, definition: limitedStore },
+    ],
   ])()
+}
+
+/** Draws a transaction whose range conditions are met by the listings of `state`. Some ranges end before their start. */
+async function drawCheck(random: Random, state: Machine['state']): Promise<Command> {
+  const conditions: RangeCondition[] = []
+  for (let left = 1 + random.below(12); left > 0; left--) {
+    const bounds = random.happens(0.3) && { start: bytes(random.pick(keys)), end: bytes(random.pick(keys)) }
+    const range = { ...drawRange(random), ...bounds }
+    const { items } = await state.reads.list({ ...range, limit: keys.length, maxBytes: 2 ** 20 })
+    const maxRevision = Math.max(0, ...items.map(({ revision }) => revision))
+    conditions.push({ type: 'range', ...range, count: items.length, maxRevision })
+  }
+  return { token, ...transaction(conditions, []) }
 }
 
 type MemberOptions = {
@@ -83,10 +101,7 @@ async function startMember({ testStates, backend, random, thresholds }: MemberOp
         ...bootstrapRecord,
         commandVersion,
         valueBytes: 3000,
-        stores: [
-          { name: 'default', history: 60_000 },
-          { name: 'limited', maxKeys: 30, maxBytes: 15_000 },
-        ],
+        stores: [{ name: 'default', history: 60_000 }, limitedStore],
       },
       limits: { ...formatLimits, smallRangeKeys: 4, rangeKeys: 38, collectedKeys: 7, tombstones: 3 },
       thresholds,
@@ -169,6 +184,13 @@ it.each(seeds)(
       if (random.happens(0.05)) {
         const { garbage, time } = withoutIndex.state()
         commands = [{ type: 'expire', ...(await garbage.findExpiredItems(time, 10)) }]
+      }
+      const [droppedStore] = withoutIndex.state().garbage.droppedStoreNumbers()
+      if (droppedStore !== undefined && random.happens(0.3))
+        commands = [...commands, { type: 'collect', store: droppedStore }]
+      if (random.happens(0.3)) {
+        const check = await drawCheck(random, withoutIndex.state())
+        commands = [check, ...commands, check]
       }
       const expected = await withoutIndex.run(commands)
       for (const member of others) {

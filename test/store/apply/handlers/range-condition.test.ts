@@ -7,7 +7,12 @@ import { mayBeExpensive } from '../../../../src/store/command-costs.ts'
 import { commandVersionOf, decodeCommand, encodeCommand } from '../../../../src/store/commands/commands.ts'
 import type { Command, RangeCondition, TransactionCondition } from '../../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../../src/store/model/features.ts'
-import { formatLimits, type Limits } from '../../../../src/store/model/limits.ts'
+import {
+  defaultThresholds,
+  formatLimits,
+  type Limits,
+  type Thresholds,
+} from '../../../../src/store/model/limits.ts'
 import { keysNamedBy, MarkedKeys } from '../../../../src/store/model/overlap.ts'
 import { bootstrapRecord, bytes, memory, set, TestStates, tokens } from '../../../support/state-fixtures.ts'
 import { transaction } from '../../random-logs/logs.ts'
@@ -35,10 +40,16 @@ const touch = (ttl: number): Command => ({
   ttl,
 })
 
-async function setUp(testStates: TestStates, limits: Partial<Limits> = {}) {
+async function setUp(
+  testStates: TestStates,
+  limits: Partial<Limits> = {},
+  thresholds: Partial<Thresholds> = {},
+) {
   const machine = await testStates.open(await memory(), {
     bootstrapRecord: { ...bootstrapRecord, commandVersion },
     limits: { ...formatLimits, smallRangeKeys: 2, ...limits },
+    thresholds: { ...defaultThresholds, ...thresholds },
+    flushEveryMs: 60_000,
   })
   machine.understood = commandVersion
   await machine.runAt(bootstrapRecord.bootstrappedAt, ...['1', '2', '3'].map((n) => set(`cart/${n}`, 'v')))
@@ -94,6 +105,15 @@ it('a range condition includes its start, excludes its end, and may be empty', a
     range({ start: end, end: start, count: 0 }),
   ]
   expect(await outcomeOf(checking(...conditions))).toMatchObject({ succeeded: true })
+})
+
+it('a range that ends before its start hides no unflushed key from another range (rule 21)', async () => {
+  await using testStates = new TestStates()
+  // Without the key index, apply reads the rows, as it does whenever reads are slow.
+  const { outcomeOf } = await setUp(testStates, {}, { keyIndexBytes: 0 })
+  const backwards = range({ prefix: bytes(''), start: bytes('z'), end: bytes('a'), count: 0 })
+  expect(await outcomeOf(checking(backwards, range({ count: 0 })))).toMatchObject({ succeeded: false })
+  expect(await outcomeOf(checking(backwards, range()))).toMatchObject({ succeeded: true })
 })
 
 it('a transaction needs its conditions on both keys and ranges', async () => {
