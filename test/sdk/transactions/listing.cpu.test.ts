@@ -127,6 +127,16 @@ it(
 )
 
 it(
+  'a renewal conflicts with a getEntry of a key that a listing covers',
+  onOneNode(async ({ client, rival }) => {
+    await rival.set('r/1', '', { ttl: '1m' })
+    const read = (tx: Transaction) =>
+      tx.getRange(store, { prefix: 'r/' }).then(() => tx.getEntry(store, 'r/1'))
+    expect(await countRuns(client, read, () => rival.touch('r/1', { ttl: '1h' }))).toBe(2)
+  }),
+)
+
+it(
   'a function that only reads gets a listing and a key from one revision',
   onOneNode(async ({ client, rival }) => {
     let runs = 0
