@@ -11,6 +11,7 @@ import {
   type Store,
   type Transaction,
 } from '../../../src/sdk/index.ts'
+import { Listing } from '../../../src/sdk/transactions/listing.ts'
 import { type Cluster, simulate } from '../../../src/testing/index.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 
@@ -154,6 +155,43 @@ it(
 )
 
 it(
+  'a retry that only reads gets a listing and its prefetched keys from one revision',
+  onOneNode(async ({ client, rival }) => {
+    let runs = 0
+    const sizes = await client.transact(async (tx) => {
+      const [total] = await Promise.all(['total', 'other'].map((key) => tx.getText(store, key)))
+      if (++runs <= 2) await Promise.all([rival.set(`r/${runs}`, ''), rival.increment('total')])
+      return [Number(total), (await tx.getRange(store, { prefix: 'r/' })).length]
+    })
+    expect(sizes).toEqual([2, 2])
+  }),
+)
+
+it(
+  'a listing neither shows nor covers the keys of another store',
+  onOneNode(async ({ client }) => {
+    await client.createStore({ name: 'other' })
+    await client.store('other').set('r/1', 'stored')
+    const seen = await client.transact(async (tx) => {
+      tx.set('other', 'r/2', '')
+      return [await tx.getRange(store, { prefix: 'r/' }), await tx.getText('other', 'r/1')]
+    })
+    expect(seen).toEqual([[], 'stored'])
+  }),
+)
+
+it('a listing requires its newest key, because a restore may bring back an older value (rule 41)', () => {
+  const entries = [4, 9, 2].map((revision, at) => ({
+    key: `r/${at}`,
+    revision,
+    value: new Uint8Array(),
+    contentType: '',
+  }))
+  const listing = new Listing(store, { prefix: 'r/', start: '', end: '' }, entries)
+  expect(listing.conditions()).toContainEqual(check.revision(store, 'r/1', 9))
+})
+
+it(
   'a typed store lists its own keys through its schema, and its locks use up no limit',
   onOneNode(async ({ client, rival }) => {
     const scores = client.store(store).typed(z.object({ points: z.number() }), { prefix: 'scores/' })
@@ -165,6 +203,7 @@ it(
       return [...(await tx.getRange(scores, { limit: 2 })), ...(await tx.getRange(scores, { start: 'd' }))]
     })
     expect(entries.map(({ key, value }) => `${key}${value.points}`)).toEqual(['b2', 'c1', 'd1'])
+    expect(await client.transact((tx) => tx.getRange(scores, { end: 'c' }))).toMatchObject([{ key: 'b' }])
     await rival.setJson('scores/e', { points: 'many' })
     await expect(client.transact((tx) => tx.getRange(scores))).rejects.toMatchObject({ name: 'SchemaError' })
   }),

@@ -141,6 +141,16 @@ it.for([{ listedKeys: 5 }, { rangeKeyBytes: 35 }])(
   },
 )
 
+it('an expired key counts against the limit of ranges, unless a condition on a key fails (rule 41)', async () => {
+  await using testStates = new TestStates()
+  const { machine, outcomeOf } = await setUp(testStates, { listedKeys: 2 })
+  await machine.runAt(bootstrapRecord.bootstrappedAt, touch(1000))
+  const twoKeys = range({ count: 2 })
+  expect(await outcomeOf(checking(twoKeys))).toMatchObject({ code: 'range-too-large' })
+  const unmet = { type: 'exists', store, key: bytes('cart/1'), exists: false } as const
+  expect(await outcomeOf(checking(twoKeys, unmet))).toMatchObject({ succeeded: false })
+})
+
 it('the SDK knows the limit of apply', () => {
   expect(operationLimits.checkedKeys).toBe(formatLimits.listedKeys)
 })
