@@ -1,5 +1,6 @@
 // Makes the events of a watch awaitable, so that a caller can wait until the watch has begun.
 
+import { observableOf } from '../support/observable.ts'
 import { asyncDispose } from '../support/runtime.ts'
 
 /**
@@ -39,6 +40,8 @@ export function awaitableWatch<Event>(
   }
   return {
     ...iterator,
+    // RxJS would otherwise take the watch for a promise, and emit no events.
+    ...observableOf(iterator),
     // biome-ignore lint/suspicious/noThenProperty: callers await a watch.
     then: (onBegun, onFailed) =>
       Promise.resolve(begun ?? readFirst())
