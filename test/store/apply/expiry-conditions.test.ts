@@ -49,3 +49,9 @@ it.each([
   expect(decodeCommand(encoded)).toEqual(transaction(7, expires))
   expect(encoded[1]).toBe(12)
 })
+
+it('is malformed in a command of version 11, as it is for a member of that version', () => {
+  const encoded = Buffer.from(encodeCommand(transaction(7, 'none'), 12))
+  encoded[1] = 11
+  expect(() => decodeCommand(encoded)).toThrow('too many fields')
+})

@@ -1,7 +1,14 @@
 // Transactions in the reference model.
 
-import type { Command, KeyCondition, Operation, RangeCondition } from '../../../src/store/model/commands.ts'
+import type {
+  Command,
+  ExpectedExpiry,
+  KeyCondition,
+  Operation,
+  RangeCondition,
+} from '../../../src/store/model/commands.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
+import { asWallTime } from '../../../src/store/model/times.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { mayAccess } from './access.ts'
 import { applyOperation, enforceQuotas, keysIn, refuseRange, scanRange } from './keys.ts'
@@ -160,7 +167,15 @@ function compareRanges(model: Model, conditions: readonly RangeCondition[], toke
 function isMet(model: Model, condition: KeyCondition, token: Token): boolean {
   const found = findStore(model, token, condition.store)
   const present = found && liveRecord(model, found.store, found.within + text(condition.key))
-  if (condition.type === 'revision') return (present?.revision ?? 0) === condition.revision
+  if (condition.type === 'revision') {
+    if ((present?.revision ?? 0) !== condition.revision) return false
+    return condition.expires === undefined || condition.expires === shownExpiry(model, present)
+  }
   if (condition.type === 'exists') return (present !== undefined) === condition.exists
   return present?.value === text(condition.value)
+}
+
+function shownExpiry(model: Model, record: ModelRecord | undefined): ExpectedExpiry {
+  if (record?.lease !== undefined) return 'lease'
+  return record?.expires === undefined ? 'none' : asWallTime(record.expires + model.offset)
 }

@@ -8,6 +8,7 @@ import { encodeValidated } from '../../../src/store/commands/validation.ts'
 import type { AuditReport } from '../../../src/store/model/audit.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
+import { ListingDigest } from '../../../src/store/model/scripts.ts'
 import { sealSize } from '../../../src/store/rows/record.ts'
 import { tableRange } from '../../../src/store/rows/row-keys.ts'
 import { reassignCluster } from '../../../src/store/snapshots/reassign-cluster.ts'
@@ -81,6 +82,39 @@ describe('the audit log (rule 35)', () => {
       )
     },
   )
+
+  it("counts only routine deletes against a token's account of deletes, which is part of the row", async () => {
+    await using testStates = new TestStates()
+    const level = new MemoryState()
+    const machine = await testStates.open(level, {
+      bootstrapRecord: { ...bootstrapRecord, commandVersion: 12 },
+    })
+    for (const owner of [token, tokens.cart.hash]) {
+      const lease = 'a'.repeat(32)
+      await machine.run({ type: 'grantLease', token: owner, lease, ttl: 60_000 })
+      await machine.run({ ...set('cart/1', 'v', { token: owner }), ttl: { lease } } as Command)
+      await machine.run({ type: 'revokeLease', token, lease })
+    }
+    const key = bytes('k')
+    const listing = new ListingDigest()
+    listing.add(key)
+    await machine.run(set('k', 'v'))
+    await machine.run({
+      type: 'writeSet',
+      token,
+      store: 'default',
+      expected: [{ type: 'listing', key, digest: listing.finish() }],
+      steps: [[{ type: 'delete', key }]],
+      reply: bytes(''),
+    })
+    await machine.state.flush()
+    const rows = await level.values(tableRange('audit')).all()
+    expect(rows.map((row) => JSON.parse(Buffer.from(row).toString('utf8', sealSize)))).toMatchObject([
+      { action: 'lease-revoke', account: 'deletes token admin' },
+      { action: 'lease-revoke', account: 'actions token admin' },
+      { action: 'bulk-delete', account: 'deletes token admin' },
+    ])
+  })
 
   it('keeps the row format of audit entries, because members compare the rows', async () => {
     await using testStates = new TestStates()

@@ -17,6 +17,7 @@ import {
   type ScriptWrite,
 } from '../../../src/store/model/scripts.ts'
 import { lazySessionId, sessionIdRandomBytes } from '../../../src/store/model/session-id.ts'
+import { asWallTime, wallTimeOf } from '../../../src/store/model/times.ts'
 import type { Principal, Token } from '../../../src/store/model/tokens.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { Random } from '../../../src/testing/simulator/random.ts'
@@ -43,6 +44,7 @@ export const appToken = {
 /** The state, tokens and store that the generated commands refer to. */
 export type CommandTarget = {
   readonly state: () => Pick<StateMachine, 'time' | 'clusterId' | 'commandVersion' | 'lastApplied'> & {
+    readonly clocks: Pick<StateMachine['clocks'], 'offsets'>
     readonly reads: Pick<StateMachine['reads'], 'get' | 'list'>
     readonly catalog: Pick<StateMachine['catalog'], 'token' | 'tokens'>
     readonly garbage: Pick<StateMachine['garbage'], 'findExpiredItems' | 'droppedStoreNumbers'>
@@ -457,6 +459,17 @@ export class CommandSource {
     }
   }
 
+  /** Draws a condition with the key's revision before this entry, and usually with its expiry. */
+  async #expiryCondition(store: string): Promise<TransactionCondition> {
+    const key = this.#key()
+    const { reads, clocks } = this.#target.state()
+    const item = await reads.get(this.#target.store, key)
+    const time = item?.expires === undefined ? 'none' : wallTimeOf(item.expires, clocks.offsets)
+    const shown = item?.leased ? 'lease' : time
+    const expires = this.#random.pick([shown, shown, shown, time, 'none', 'lease', asWallTime(1)] as const)
+    return { type: 'revision', store, key, revision: item?.revision ?? 0, expires }
+  }
+
   async #transaction(): Promise<Command> {
     const random = this.#random
     const { store, ...by } = this.#client()
@@ -499,7 +512,12 @@ export class CommandSource {
         : this.#write(type, store, by.token)
     }
     const conditions = this.#drawList(1, condition)
-    if (supports(this.#target.state().commandVersion, 'rangeConditions'))
+    // These conditions come from a read of the state, which knows no store `self`.
+    const mayDraw = (feature: 'expiryConditions' | 'rangeConditions') =>
+      this.#target.store !== 'self' && supports(this.#target.state().commandVersion, feature)
+    if (mayDraw('expiryConditions') && random.happens(0.4))
+      conditions.push(await this.#expiryCondition(store))
+    if (mayDraw('rangeConditions'))
       while (conditions.length < 3 && random.happens(0.4)) conditions.push(await this.#rangeCondition(store))
     return {
       ...transaction(conditions, this.#drawList(5, operation), this.#drawList(3, operation)),

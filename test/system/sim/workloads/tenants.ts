@@ -54,6 +54,7 @@ export class TenantClients {
         clusterId: inside?.machine?.clusterId ?? '',
         commandVersion: state.versionInForce,
         lastApplied: state.lastApplied,
+        clocks: { offsets: state.offsets },
         catalog: state,
         reads: state,
         garbage: {
