@@ -3,7 +3,17 @@
 import * as fc from 'fast-check'
 import type { Command, KeyWrite } from '../../../src/store/model/commands.ts'
 import { bytes, tokens } from '../../support/state-fixtures.ts'
-import { byToken, join, kind, transaction, type Written, write, writeSet } from './logs.ts'
+import {
+  byToken,
+  type ExpiryCheck,
+  join,
+  kind,
+  movingOffsets,
+  transaction,
+  type Written,
+  write,
+  writeSet,
+} from './logs.ts'
 
 const admin = { token: tokens.admin.hash }
 const first = '1'.repeat(32)
@@ -106,17 +116,38 @@ const opening: readonly Command[] = [
 ]
 
 /** Entries are 15 ms apart, so that some come exactly when a lease expires. */
+function planOf(entries: readonly (readonly (Command | ExpiryCheck)[])[]) {
+  return [opening, ...entries].map((list, at) => {
+    const commands = list.map((one, n) => [10 * at + n + 1, one] as const)
+    return {
+      type: 'commands' as const,
+      timeOffset: 15 * at,
+      batches: [{ commands, peer: 'peer-1', incarnation: 1, acked: 0, understood: 7 }],
+    }
+  })
+}
+
 export const leaseLog: fc.Arbitrary<Written> = fc
   .array(entry, { minLength: 4, maxLength: 12, size: 'max' })
-  .map((entries) =>
-    write(
-      [opening, ...entries].map((list, at) => {
-        const commands = list.map((one, n) => [10 * at + n + 1, one] as const)
-        return {
-          type: 'commands',
-          timeOffset: 15 * at,
-          batches: [{ commands, peer: 'peer-1', incarnation: 1, acked: 0, understood: 7 }],
-        }
-      }),
-    ),
+  .map((entries) => write(planOf(entries)))
+
+const checkedKey = fc.constantFrom('a', 'b')
+const writeOrCheck: fc.Arbitrary<Command | ExpiryCheck> = fc.oneof(
+  join(keyWrite, fc.record({ key: checkedKey.map(bytes) })).map((one) => ({
+    ...one,
+    ...admin,
+    conditions: [],
+  })),
+  join(
+    kind('checkExpiry'),
+    fc.record({ key: checkedKey, expires: fc.constantFrom(undefined, undefined, 'none', 'lease') }),
+  ),
+)
+
+/** Logs in which conditions on a key's expiry meet touches, leases and steps of the wall time. */
+export const expiryLog: fc.Arbitrary<Written> = fc
+  .tuple(
+    fc.array(fc.array(writeOrCheck, { minLength: 3, maxLength: 8 }), { minLength: 6, maxLength: 12 }),
+    movingOffsets,
   )
+  .map(([entries, offsets]) => write(planOf(entries), offsets))

@@ -22,7 +22,7 @@ import {
   transfer,
 } from '../../support/state-fixtures.ts'
 import { expectLogMatchesModel, expectMatchesModel } from '../model-comparison.ts'
-import { appendReply, leaseLog } from './lease-logs.ts'
+import { appendReply, expiryLog, leaseLog } from './lease-logs.ts'
 import { transaction } from './logs.ts'
 
 const token = tokens.admin.hash
@@ -50,6 +50,13 @@ describe('a random log with leases and quotas', () => {
       await fc.assert(property, { seed: 1, numRuns: name.startsWith('LevelDB') ? 8 : 60, endOnFailure: true })
     },
   )
+
+  it('decides conditions on an expiry as the reference model does', async () => {
+    const property = fc.property(expiryLog, fc.boolean(), async (written, rowsWait) =>
+      expectLogMatchesModel(written, await memory(), rowsWait),
+    )
+    await fc.assert(property, { seed: 1, numRuns: 30, endOnFailure: true })
+  })
 
   it('has scripts that succeed on leased keys', async () => {
     const logs = await fc.sample(leaseLog, { seed: 1, numRuns: 60 })

@@ -6,6 +6,7 @@ import type {
   Command,
   CommandBatch,
   Condition,
+  ExpectedExpiry,
   Operation,
   RequestId,
   TransactionCondition,
@@ -25,6 +26,7 @@ import {
   underKey,
 } from '../../support/state-fixtures.ts'
 import { longTtlMs, Model } from '../reference/state.ts'
+import { shownExpiry } from '../reference/transactions.ts'
 
 const keys = ['a', 'b', 'é', 'cart/1', 'cart/2', '\uff5e', '\u{1f600}', '\u007f\u{10ffff}']
 const store = fc.oneof(
@@ -332,6 +334,13 @@ type Sweep =
   | { readonly type: 'sweep'; readonly ahead: number; readonly limit: number }
   | { readonly type: 'collectAny'; readonly n: number }
 
+/** A condition with the revision that a key has before this entry, and by default with its expiry too. */
+export type ExpiryCheck = {
+  readonly type: 'checkExpiry'
+  readonly key: string
+  readonly expires: ExpectedExpiry | undefined
+}
+
 const sweep: fc.Arbitrary<Sweep> = fc.oneof(
   fc.record({
     type: fc.constant('sweep' as const),
@@ -353,7 +362,7 @@ const timeOffset = fc.oneof(
 )
 
 type PlannedBatch = {
-  readonly commands: readonly (readonly [number, Command | Sweep])[]
+  readonly commands: readonly (readonly [number, Command | Sweep | ExpiryCheck])[]
   readonly peer: string
   readonly incarnation: number
   readonly acked: number
@@ -434,7 +443,13 @@ export function write(plan: readonly PlannedEntry[], offsets: readonly (number |
   return { entries, answers, model }
 }
 
-function swept(what: Command | Sweep, model: Model, time: number): Command {
+function swept(what: Command | Sweep | ExpiryCheck, model: Model, time: number): Command {
+  if (what.type === 'checkExpiry') {
+    const record = model.stores.find(({ definition }) => definition.name === 'default')?.records.get(what.key)
+    const expected = { revision: record?.revision ?? 0, expires: what.expires ?? shownExpiry(model, record) }
+    const condition = { type: 'revision', store: 'default', key: bytes(what.key), ...expected } as const
+    return { ...transaction([condition], []), token: tokens.admin.hash }
+  }
   if (what.type === 'sweep') return { type: 'expire', ...model.due(time + what.ahead, what.limit) }
   if (what.type === 'collectAny') return { type: 'collect', store: model.dropped()[what.n] ?? what.n }
   return what

@@ -175,7 +175,7 @@ function isMet(model: Model, condition: KeyCondition, token: Token): boolean {
   return present?.value === text(condition.value)
 }
 
-function shownExpiry(model: Model, record: ModelRecord | undefined): ExpectedExpiry {
+export function shownExpiry(model: Model, record: ModelRecord | undefined): ExpectedExpiry {
   if (record?.lease !== undefined) return 'lease'
   return record?.expires === undefined ? 'none' : asWallTime(record.expires + model.offset)
 }

@@ -63,7 +63,10 @@ async function checkBudget(machine: Machine): Promise<void> {
     budgetBytes,
   })
   const prefix = bytes('a/')
-  const { items } = await state.reads.list({ ...everything, prefix })
+  // The delete spares locks.
+  const items = (await state.reads.list({ ...everything, prefix })).items.filter(
+    ({ key, expires }) => expires === undefined || !Buffer.from(key).includes('/.lock/'),
+  )
   const [outcome] = await machine.runAt(state.time, {
     type: 'deleteRange',
     token: worker.hash,
