@@ -24,7 +24,9 @@ const frame = encodeFrame(sources, {
 })
 
 it('the bytes of a frame never change, because released clients read them', () => {
-  expect(Buffer.from(frame).toString('hex')).toMatchInlineSnapshot()
+  expect(Buffer.from(frame).toString('hex')).toMatchInlineSnapshot(
+    `"0000006af44f45150000000e000000057b227265766973696f6e223a397d616263642f07000100000001ffffffffffff427a3185c53e800003612f6276090001000000000000000000070200010000012c00000000000703632f64130002000000010000000000070076"`,
+  )
 })
 
 it('a frame keeps its rows and fields', () => {
