@@ -7,7 +7,7 @@ import { assumedItemBytes, listedItemOverheadBytes } from '../budget/reserved-pa
 import { TrivetError } from '../protocol/errors.ts'
 import { pageLimits } from '../protocol/rest.ts'
 import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
-import { decodeCursor, encodeCursor } from './cursor.ts'
+import { cursorQueryOf, decodeCursor, encodeCursor } from './cursor.ts'
 import { type InputDialect, InputReader } from './input/input.ts'
 import { boundsOf, checkLimit } from './limits.ts'
 import type { Permit } from './permit.ts'
@@ -118,15 +118,8 @@ export class BatchPages {
   /** Returns undefined if the page is larger than its share. */
   async #readWithin({ permit, operation }: PageRead, bytesPerKey: number): Promise<PageResponse | undefined> {
     const { reads, status } = this.#service
-    const { prefix, start, end, reverse, limit, cursor, values } = operation
-    const cursorQuery = {
-      clusterId: status.clusterId,
-      storeNumber: permit.storeNumber,
-      prefix,
-      start,
-      end,
-      reverse,
-    }
+    const { reverse, limit, cursor, values } = operation
+    const cursorQuery = cursorQueryOf(status.clusterId, permit, operation)
     const after = cursor === undefined ? undefined : decodeCursor(cursorQuery, cursor)
     const query = { ...boundsOf(operation), after, reverse, limit, maxBytes: limit * bytesPerKey }
     const page = await reads.listWithoutReserving(permit, query, { values })

@@ -18,6 +18,16 @@ export type CursorQuery = {
   readonly delimiter?: readonly string[] | undefined
 }
 
+/** The query for the cursors of a listing in the permit's store. A missing bound is the same as an empty one. */
+export function cursorQueryOf(
+  clusterId: string,
+  { storeNumber }: { readonly storeNumber: number },
+  listing: { readonly [Name in 'prefix' | 'start' | 'end' | 'reverse']?: CursorQuery[Name] | undefined },
+): CursorQuery {
+  const { prefix = '', start = '', end = '', reverse = false } = listing
+  return { clusterId, storeNumber, prefix, start, end, reverse }
+}
+
 /** The version of the cursor format, which is the first byte of a cursor. */
 const formatVersion = 1
 const checksumBytes = 16
