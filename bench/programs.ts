@@ -7,6 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { commitOf, load, machineFacts } from './machine.ts'
 import { programs } from './programs/all.ts'
+import { besideWriterPrograms } from './programs/beside-writer.ts'
 import { type BulkProgram, bulkPrograms, redisMset } from './programs/bulk.ts'
 import { runProgram } from './programs/program.ts'
 import { rangePrograms } from './programs/ranges.ts'
@@ -18,7 +19,7 @@ import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
 const namesOf = (group: readonly BulkProgram[]): string[] => group.map(({ name }) => name)
-const allPrograms = [...programs, ...bulkPrograms, ...rangePrograms]
+const allPrograms = [...programs, ...bulkPrograms, ...rangePrograms, ...besideWriterPrograms]
 
 /**
  * The two round trips of `--count`. Programs have the same size with both, so any difference in time comes
@@ -32,12 +33,15 @@ const usage = `npm run bench:programs -- [options]
   --systems A,B       of trivet, release and etcd (all; release needs --release)
   --programs A,B      of ${namesOf(programs).join(', ')} (all of these),
                       and of ${namesOf(bulkPrograms).join(', ')} ("bulk" names them all),
-                      and of ${namesOf(rangePrograms).join(', ')}
+                      and of ${namesOf([...rangePrograms, ...besideWriterPrograms]).join(', ')}
   --round-trips A,B   between nodes, in milliseconds (0,2,20)
   --count             count round trips instead, which also works on a busy machine
   --rounds N          how often each program runs (7; with --count: 3)
   --warm-up N         rounds before those, without a delay, that do not count (2)
   --threads N         Trivet's threads for clients (the node's default)
+  --voters N          nodes of each system (3)
+  --tls               clients use TLS
+  --fresh             do not age the stores; with --warm-up 0 --rounds 1, this measures clusters that have just started
   --fill N            further keys that each store gets before the first round (0)
   --out DIR           where the table and the samples go (bench/results)`
 
@@ -50,6 +54,9 @@ type Options = {
   readonly rounds: number
   readonly warmUp: number
   readonly threads: number | undefined
+  readonly voters: number
+  readonly hasTls: boolean
+  readonly isFresh: boolean
   readonly fill: number
   readonly out: string
 }
@@ -67,6 +74,9 @@ function readOptions(args: string[]): Options {
       rounds: text,
       'warm-up': text,
       threads: text,
+      voters: text,
+      tls: { type: 'boolean', default: false },
+      fresh: { type: 'boolean', default: false },
       fill: text,
       out: text,
     },
@@ -90,6 +100,9 @@ function readOptions(args: string[]): Options {
     rounds: wholeNumber({ flag: 'rounds', given: values.rounds ?? (count ? '3' : '7') }, 1),
     warmUp: wholeNumber({ flag: 'warm-up', given: values['warm-up'] ?? '2' }),
     threads: threads === undefined ? undefined : wholeNumber({ flag: 'threads', given: threads }),
+    voters: wholeNumber({ flag: 'voters', given: values.voters ?? '3' }, 3),
+    hasTls: values.tls,
+    isFresh: values.fresh,
     fill: wholeNumber({ flag: 'fill', given: values.fill ?? '0' }),
     out: values.out ?? join(root, 'bench/results'),
   }
@@ -178,10 +191,12 @@ const afterFillLimitMs = 60_000
 async function measure(engines: readonly Engine[], options: Options): Promise<Sample[]> {
   await using stack = new AsyncDisposableStack()
   const relays = stack.use(new Relays())
+  const { threads, voters, hasTls, isFresh } = options
+  const systemOptions = { startRelay: relays.start, threads, voters, hasTls, isFresh }
   const systems: System[] = []
   for (const engine of engines) {
     announce(`starting ${engine.name}`)
-    systems.push(await startSystem(engine, { startRelay: relays.start, threads: options.threads }, stack))
+    systems.push(await startSystem(engine, systemOptions, stack))
   }
   if (options.fill > 0) {
     announce(`filling each store with ${options.fill} keys`)
@@ -210,7 +225,7 @@ function tablesOf(samples: readonly Sample[], systems: readonly string[], { coun
   return [...groups].flatMap(([group, own]) => [
     `# ${group} programs: ${counts ? 'round trips' : 'times'}`,
     counts ? countTable(own, systems, countedLinks) : timeTable(own, systems),
-    ...(group === 'Bulk' && !counts && systems.length > 1 ? [meanTable(own, systems)] : []),
+    ...(!counts && systems.length > 1 ? [meanTable(own, systems)] : []),
   ])
 }
 
@@ -229,6 +244,9 @@ async function main(args: string[]): Promise<number> {
     ...Object.fromEntries([...machineFacts(), ...engines.map(({ name, version }) => [name, version])]),
     rounds: `${options.rounds}, after ${options.warmUp} that do not count`,
     'client threads': options.threads ?? 'the default',
+    ...(options.voters !== 3 && { voters: options.voters }),
+    ...(options.hasTls && { clients: 'use TLS' }),
+    ...(options.isFresh && { stores: 'not aged' }),
     ...(options.fill > 0 && { 'further keys in each store': options.fill }),
     'load of the machine before the run': loadBefore,
   }

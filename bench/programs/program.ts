@@ -22,7 +22,7 @@ export type EtcdClient = {
 export type Clients<C> = {
   readonly leader: C
   readonly follower: C
-  /** One client at each of the three nodes. */
+  /** The clients of the leader and of two followers. */
   readonly all: readonly C[]
   /** Creates a new client of the leader, which the program must close. */
   readonly connect: () => C

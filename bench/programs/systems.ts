@@ -1,4 +1,4 @@
-// The systems of the benchmark: three nodes behind relays, with a client at each node.
+// The systems of the benchmark: nodes behind relays, with a client at each node.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -13,6 +13,7 @@ import type { Engine, Exchange, LayoutOptions, RelayPorts } from '../systems/eng
 import { post } from '../systems/etcd.ts'
 import { exchange, isDone } from '../systems/http.ts'
 import { removeDirectory, temporaryDirectory } from '../systems/processes.ts'
+import { ca, serverName, tlsFiles } from '../systems/tls.ts'
 import { each, putMany } from './all.ts'
 import type { NodeClient } from './bulk.ts'
 import {
@@ -58,16 +59,18 @@ export type System = {
   subject(): Promise<Subject<NodeClient>>
 }
 
-/** Starts the nodes and their clients, writes the catalog, and ages the store. `stack` ends them. */
+type SystemOptions = LayoutOptions & { readonly voters: number; readonly isFresh: boolean }
+
+/** Starts the nodes and their clients, writes the catalog, and ages the store unless `isFresh`. `stack` ends them. */
 export async function startSystem(
   engine: Engine,
-  options: LayoutOptions,
+  { voters, isFresh, ...options }: SystemOptions,
   stack: AsyncDisposableStack,
 ): Promise<System> {
-  const cluster = stack.use(await Cluster.start(engine, 3, options))
+  const cluster = stack.use(await Cluster.start(engine, voters, options))
   const subject = await (engine.isTrivet ? trivetSubjects : etcdSubjects)(cluster, stack)
   await (await subject()).write(catalog)
-  await age(await subject())
+  if (!isFresh) await age(await subject())
   return { cluster, subject }
 }
 
@@ -89,6 +92,8 @@ async function age(subject: Subject<NodeClient>): Promise<void> {
   await subject.compact?.()
 }
 
+const isTls = (url: string): boolean => url.startsWith('https:')
+
 async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
   const target = cluster.layout.client(cluster.urls)
   if (target.type !== 'trivet') throw new Error(`${cluster.engine.name} has no SDK.`)
@@ -97,14 +102,27 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
   const directory = stack.adopt(temporaryDirectory(), removeDirectory)
   const connect = (url: string): NodeClient => {
     // The timeout is long, so that a busy machine shows as a time and not as a failure.
-    const client = sdk.connect({ endpoints: [url], token, discover: false, timeout: '30s' })
+    const client = sdk.connect({
+      endpoints: [url],
+      token,
+      discover: false,
+      timeout: '30s',
+      ...(isTls(url) && { ca }),
+    })
     let redis: Promise<Redis> | undefined
     return {
       client,
       store: client.store('default'),
       call: (path, body) => callJson(url, post(path, body), { authorization: `Bearer ${token}` }),
       redis: () => (redis ??= connectRedis(cluster, url, stack)),
-      command: { main, environment: { TRIVET_ENDPOINTS: url, TRIVET_TOKEN: token } },
+      command: {
+        main,
+        environment: {
+          TRIVET_ENDPOINTS: url,
+          TRIVET_TOKEN: token,
+          ...(isTls(url) && { TRIVET_CA: tlsFiles.cert }),
+        },
+      },
       directory,
     }
   }
@@ -129,7 +147,12 @@ async function removeInSmallRanges(store: Store, prefix: string): Promise<void> 
 async function connectRedis(cluster: Cluster, url: string, stack: AsyncDisposableStack): Promise<Redis> {
   const id = cluster.ids[cluster.urls.indexOf(url)] ?? ''
   const target = cluster.layout.redis?.get(id) ?? assert.fail(`${cluster.engine.name} runs without Redis.`)
-  const redis = new Redis({ host: '127.0.0.1', ...target, lazyConnect: true })
+  const redis = new Redis({
+    host: '127.0.0.1',
+    ...target,
+    lazyConnect: true,
+    ...(isTls(url) && { tls: { ca } }),
+  })
   stack.defer(() => redis.disconnect())
   await redis.connect()
   return redis
@@ -147,7 +170,11 @@ async function callJson(
 
 async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
   const connect = (url: string): EtcdClient => ({
-    etcd: new Etcd3({ hosts: url, grpcOptions: { 'grpc.max_receive_message_length': -1 } }),
+    etcd: new Etcd3({
+      hosts: url,
+      grpcOptions: { 'grpc.max_receive_message_length': -1, 'grpc.ssl_target_name_override': serverName },
+      ...(isTls(url) && { credentials: { rootCertificate: Buffer.from(ca) } }),
+    }),
     call: (path, body) => callJson(url, post(path, body)),
   })
   const clients = cluster.urls.map(connect)
@@ -180,7 +207,7 @@ async function byRole<C>(
 ): Promise<Clients<C>> {
   const id = await cluster.leader()
   const at = cluster.ids.indexOf(id)
-  const all = [...clients.slice(at), ...clients.slice(0, at)]
+  const all = [...clients.slice(at), ...clients.slice(0, at)].slice(0, 3)
   const [leader, follower] = all
   if (leader === undefined || follower === undefined)
     throw new Error('A cluster needs a leader and a follower.')

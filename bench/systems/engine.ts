@@ -79,4 +79,6 @@ export type LayoutOptions = {
   readonly startRelay?: ((ports: RelayPorts) => Promise<void>) | undefined
   /** The number of Trivet's threads for clients, instead of its default. */
   readonly threads?: number | undefined
+  /** Whether clients use TLS, with the certificate in `tls.ts`. Trivet and etcd support it. */
+  readonly hasTls?: boolean | undefined
 }

@@ -11,6 +11,7 @@ import type { Engine, Exchange, Layout, LayoutOptions } from './engine.ts'
 import { buildGo } from './go.ts'
 import { exchange } from './http.ts'
 import { ifInstalled } from './processes.ts'
+import { tlsFiles } from './tls.ts'
 
 const raised = [
   `--quota-backend-bytes=${8 * 2 ** 30}`,
@@ -38,13 +39,13 @@ export async function installedEtcd(): Promise<Engine | undefined> {
 async function layOut(
   command: string,
   directory: string,
-  { count, startRelay }: LayoutOptions & { readonly count: number },
+  { count, startRelay, hasTls }: LayoutOptions & { readonly count: number },
 ): Promise<Layout> {
   const base = await freePorts(count * 3)
   const firstListening = base + (startRelay === undefined ? count : 2 * count)
   const members = Array.from({ length: count }, (_, at) => ({
     id: `n${at + 1}`,
-    url: `http://127.0.0.1:${base + at}`,
+    url: `${hasTls ? 'https' : 'http'}://127.0.0.1:${base + at}`,
     peer: `http://127.0.0.1:${base + count + at}`,
     listening: `http://127.0.0.1:${firstListening + at}`,
   }))
@@ -79,6 +80,7 @@ async function layOut(
           '--logger=zap',
           '--log-level=error',
           ...raised,
+          ...(hasTls ? [`--cert-file=${tlsFiles.cert}`, `--key-file=${tlsFiles.key}`] : []),
         ],
       },
     })),

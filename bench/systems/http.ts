@@ -1,7 +1,9 @@
 // Sends single requests to a node, for setup and checks outside the measured loads.
 
 import { Agent, request } from 'node:http'
+import { Agent as TlsAgent } from 'node:https'
 import type { Exchange } from './engine.ts'
+import { ca } from './tls.ts'
 
 export type Reply = { readonly status: number; readonly body: string }
 
@@ -10,20 +12,24 @@ export function isDone({ status }: Reply): boolean {
   return status === 200 || status === 201
 }
 
-const kept = new Agent({ keepAlive: true })
+const plainAgent = new Agent({ keepAlive: true })
+const tlsAgent = new TlsAgent({ keepAlive: true, ca })
 
 /** Sends one request and reads its answer. Rejects when there is none within `timeoutMs`. */
 export function exchange(
   url: string,
   { method, path, headers, body }: Exchange,
-  { timeoutMs = 10_000, agent = kept }: { readonly timeoutMs?: number; readonly agent?: Agent } = {},
+  {
+    timeoutMs = 10_000,
+    agent = url.startsWith('https:') ? tlsAgent : plainAgent,
+  }: { readonly timeoutMs?: number; readonly agent?: Agent } = {},
 ): Promise<Reply> {
-  const { hostname, port } = new URL(url)
+  const { protocol, hostname, port } = new URL(url)
   const { promise, resolve, reject } = Promise.withResolvers<Reply>()
   const length = body === undefined ? {} : { 'content-length': String(body.length) }
   const signal = AbortSignal.timeout(timeoutMs)
   const sent = request(
-    { agent, hostname, port, path, method, headers: { ...headers, ...length }, signal },
+    { agent, protocol, hostname, port, path, method, headers: { ...headers, ...length }, signal },
     (answer) => {
       let text = ''
       answer.setEncoding('utf8')

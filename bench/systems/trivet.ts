@@ -10,6 +10,7 @@ import { freePorts } from '../../test/support/ports.ts'
 import type { Engine, Exchange, Layout, LayoutOptions } from './engine.ts'
 import { exchange } from './http.ts'
 import { output } from './processes.ts'
+import { tlsFiles } from './tls.ts'
 
 const root = join(import.meta.dirname, '../..')
 const host = '127.0.0.1'
@@ -61,7 +62,7 @@ type Shape = LayoutOptions & { readonly nodes: number; readonly speaksRedis: boo
 async function layOut(
   checkout: string,
   directory: string,
-  { nodes, speaksRedis, startRelay, threads }: Shape,
+  { nodes, speaksRedis, startRelay, threads, hasTls }: Shape,
 ): Promise<Layout> {
   const base = await freePorts(nodes * 4)
   const options: DevOptions = {
@@ -73,13 +74,16 @@ async function layOut(
     host,
     typedFlags: new Set(),
   }
-  const plan = planCluster(options)
+  const plain = planCluster(options)
+  const tlsNodes = plain.nodes.map((node) => ({ ...node, http: node.http.replace('http:', 'https:') }))
+  const plan = hasTls ? { ...plain, nodes: tlsNodes } : plain
   const token = await createMissingFiles(plan, false, options)
   const authorization = `Bearer ${token}`
   const get = (path: string): Exchange => ({ method: 'GET', path, headers: { authorization } })
   const bytes = { authorization, 'content-type': 'application/octet-stream' }
   const main = join(checkout, 'dist/cli/main.js')
   const config = join(directory, 'cluster.yml')
+  if (hasTls) await appendFile(config, `tls: ${JSON.stringify(tlsFiles)}\n`)
   const redis = new Map(
     plan.nodes.map(({ id }, at) => [id, { port: base + 2 * nodes + at, password: token }]),
   )
