@@ -63,6 +63,8 @@ class WriteTimer {
     | undefined
   #sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
   #samples: readonly WriteDurationSample[] = []
+  /** Computed with each sample, because the replica asks for it at every tick. */
+  #sustainedWait = noWait
   #lastWriteRealTimeMs: number | undefined
 
   constructor(options: DiskMeterOptions) {
@@ -103,6 +105,11 @@ class WriteTimer {
     }
     this.#samples = [...this.#samples, meanSample].slice(-samplesForSustainedSlowness.kept)
     this.#sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
+    const sustainedMsOf = (field: keyof DiskWait) => {
+      const longestFirst = this.#samples.map((sample) => sample[field]).sort((a, b) => b - a)
+      return Math.min(meanSample[field], longestFirst[samplesForSustainedSlowness.needed - 1] ?? 0)
+    }
+    this.#sustainedWait = { ms: sustainedMsOf('ms'), unitMs: sustainedMsOf('unitMs') }
   }
 
   get runningWait(): DiskWait {
@@ -121,11 +128,7 @@ class WriteTimer {
     const newestSample = this.#samples.at(-1)
     if (newestSample === undefined || this.#options.clock.monotonic() - newestSample.at > maxAgeMs.sustained)
       return noWait
-    const sustainedMsOf = (field: keyof DiskWait) => {
-      const longestFirst = this.#samples.map((sample) => sample[field]).sort((a, b) => b - a)
-      return Math.min(newestSample[field], longestFirst[samplesForSustainedSlowness.needed - 1] ?? 0)
-    }
-    return { ms: sustainedMsOf('ms'), unitMs: sustainedMsOf('unitMs') }
+    return this.#sustainedWait
   }
 
   /**

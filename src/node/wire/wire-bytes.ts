@@ -43,7 +43,7 @@ export class WireWriter {
 
   /** Writes an integer from 0 to 2^53 - 1. */
   uint53(value: number): void {
-    assert(Number.isSafeInteger(value) && value >= 0, `not a whole number: ${value}`)
+    if (!Number.isSafeInteger(value) || value < 0) assert.fail(`not a whole number: ${value}`)
     this.buffer.writeUInt32LE(value % twoTo32, this.#offset)
     this.#offset = this.buffer.writeUInt32LE(Math.floor(value / twoTo32), this.#offset + 4)
   }
