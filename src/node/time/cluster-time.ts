@@ -15,10 +15,17 @@ import type { StatusMessage } from '../transport.ts'
 import { type Count, countIn, MemberClocks } from './member-clocks.ts'
 
 /**
- * The offset moves only when it lies more than this many milliseconds outside the middle clocks. Each move costs
+ * The offset moves at once when it lies more than this many milliseconds outside the middle clocks. Each move costs
  * an entry and one of the state's earlier offsets, and changes the `expires` that clients see.
  */
 const offsetToleranceMs = 1000
+
+/**
+ * Each election loses the travel time of a status, and clients name past times by their own clocks. So a leader
+ * also compares with this small tolerance, once the election has settled and then at an interval. Comparing at every
+ * entry would use up the state's earlier offsets while a time daemon corrects the leader's clock.
+ */
+const fineComparison = { toleranceMs: 10, firstAfterMs: 60_000, intervalMs: 3_600_000 } as const
 
 /** An idle log gets an entry this often, because a leader without a recent count continues from the last entry. */
 const maxIdleMs = 60_000
@@ -45,6 +52,7 @@ export class ClusterTime {
   #own: Counter | undefined
   /** The offsets that this leader has last chosen, or has found in its state. */
   #offsets: EntryOffsets = { offset: 0, maxOffset: 0 }
+  #nextFineComparisonAt: LogTime = 0
 
   constructor(options: ClusterTimeOptions) {
     this.#options = options
@@ -87,6 +95,7 @@ export class ClusterTime {
         `all nodes were stopped: by the clocks, ${roundedDuration(time - lastTime)} have passed since the last entry`,
       )
     this.#offsets = { offset: clocks.offsets.offset, maxOffset: clocks.maxOffset }
+    this.#nextFineComparisonAt = time + fineComparison.firstAfterMs
     this.#own = this.#counterFrom({ term, time })
     this.#follow(this.#own)
     return true
@@ -99,12 +108,15 @@ export class ClusterTime {
 
   /** Returns the offsets for this leader's next entry. */
   nextOffsets(): EntryOffsets {
-    const range = this.#own && this.#memberClocks.offsetRange(this.#read(this.#own))
-    if (range === undefined) return this.#offsets
+    const count = this.#own && this.#read(this.#own)
+    const range = count && this.#memberClocks.offsetRange(count)
+    if (count === undefined || range === undefined) return this.#offsets
+    const isFine = count.time >= this.#nextFineComparisonAt
+    if (isFine) this.#nextFineComparisonAt = count.time + fineComparison.intervalMs
     const { offset } = this.#offsets
     const stepMs = Math.max(range.min, Math.min(range.max, offset)) - offset
-    const hasMoved = Math.abs(stepMs) > offsetToleranceMs
-    if (hasMoved)
+    const hasMoved = Math.abs(stepMs) > (isFine ? fineComparison.toleranceMs : offsetToleranceMs)
+    if (Math.abs(stepMs) > offsetToleranceMs)
       this.#options.logger.info(
         `the cluster's time follows its clocks ${stepMs > 0 ? 'forward' : 'back'} by ${roundedDuration(stepMs)}: running TTLs keep their durations`,
       )

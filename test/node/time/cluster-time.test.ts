@@ -238,6 +238,19 @@ describe('the offsets of an entry (rule 23)', () => {
     expect(time.nextOffsets()).toEqual({ offset: 0, maxOffset: 0 })
   })
 
+  it('follow a small difference after the first minute of a term, and then once an hour', () => {
+    const { machine, lines, time, lead } = setUp('a')
+    lead()
+    const offsetAt = (elapsedMs: number, clockAheadMs: number) => {
+      Object.assign(machine, { elapsedMs, clockAheadMs })
+      return time.nextOffsets().offset
+    }
+    expect([offsetAt(59_999, 11), offsetAt(60_000, 11)]).toEqual([0, 11])
+    expect([offsetAt(hour + 59_999, -500), offsetAt(hour + 60_000, -500)]).toEqual([11, -500])
+    expect(offsetAt(3 * hour, -490)).toBe(-500)
+    expect(lines.filter((line) => line.includes('follows'))).toEqual([])
+  })
+
   it('are due for an entry of their own when either moves, and after an idle minute', () => {
     const { machine, lines, time, lead } = setUp('a')
     lead()
