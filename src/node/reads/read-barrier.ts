@@ -293,6 +293,10 @@ export class ReadBarrier {
       )
     }
     this.#readsForNextRound = this.#readsForNextRound.filter((waiter) => !waiter.isSettled)
+    // An index can stay out of reach for as long as no follower saves (rule 40), while new rounds are confirmed.
+    this.#confirmedRounds = this.#confirmedRounds.filter(({ waiters }) =>
+      waiters.some((waiter) => !waiter.isSettled),
+    )
   }
 
   *#allWaiters(): Iterable<WaitingReads> {

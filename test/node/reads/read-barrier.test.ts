@@ -44,6 +44,28 @@ describe('the read barrier', () => {
     expect(await settled()).toEqual(['read'])
   })
 
+  it('forgets the confirmed rounds whose reads have timed out (rule 25) (rule 40)', async () => {
+    const { clock, barrier, add, settled } = setUp()
+    let comparisons = 0
+    const unreached = {
+      term: 1,
+      get index() {
+        comparisons += 1
+        return 9
+      },
+    }
+    void add('overdue', 100)
+    barrier.handleResponse(barrier.startRound(), unreached, at(8))
+    void add('patient')
+    barrier.handleResponse(barrier.startRound(), at(9), at(8))
+    clock.now = 100
+    barrier.tick(true)
+    comparisons = 0
+    barrier.releaseAppliedReads(at(9))
+    expect(await settled()).toEqual(['patient'])
+    expect(comparisons).toBe(0)
+  })
+
   it('sends one ReadIndex request for all waiting reads', async () => {
     const { barrier, add, settled } = setUp()
     void add('one')
