@@ -15,8 +15,8 @@ async function valueAtTime(cluster: SimulatedCluster, epochMs: number): Promise<
   const at = { time: asWallTime(epochMs) }
   const keys = [Buffer.from('key')]
   const { items } = await node.state.readHistory({ type: 'get', store: 'default', at, keys, maxBytes: 1024 })
-  const [item] = items
-  return item && 'value' in item ? Buffer.from(item.value).toString() : undefined
+  const value = items[0]?.value
+  return value && Buffer.from(value).toString()
 }
 
 it(

@@ -66,8 +66,8 @@ export const time: readonly Mutant[] = [
   mutantOf(
     'never moves the offset of the wall time',
     file,
-    'Math.abs(stepMs) > offsetToleranceMs',
-    'false',
+    'const hasMoved = ',
+    'const hasMoved = false && ',
     withFaults([], { ...quiet, faultPhaseMs: 500 }),
   ),
   mutantOf(
