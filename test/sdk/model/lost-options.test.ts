@@ -88,3 +88,9 @@ describe.each(
     await call({ lease: undefined, ttl: '1h' } as never)
   })
 })
+
+it('takes an undefined lease from a function that passes on an optional TTL or expiry too', async () => {
+  await store.set('a', '', { ttl: undefined, lease: undefined } as never)
+  await store.setMany([{ key: 'b', value: '', expires: undefined, lease: undefined } as never])
+  expect(await store.existsMany(['a', 'b'])).toEqual([true, true])
+})
