@@ -71,7 +71,7 @@ it('revokes and rotates tokens', async () => {
 
 it('takes an overlap of zero for none, and names the field of an invalid overlap', async () => {
   await client.mintToken({ name: 'till', stores: ['default'] })
-  for (const overlap of ['0s', 0])
+  for (const overlap of ['0s', 0, Object(globalThis).Temporal.Duration.from('PT0S')])
     expect((await client.rotateToken('till', { overlap })).expires).toBeUndefined()
   await expect(client.rotateToken('till', { overlap: 'soon' })).rejects.toMatchObject({ field: 'overlap' })
 })
