@@ -139,10 +139,22 @@ describe.each(Object.entries(ways))('updating a JSON value that has a schema (me
       { price: [1, 2] },
     ],
   ])('refuses a schema that converts its own result again: %s', async (_what, schema, stored) => {
-    await expect(rewritten(stored, schema, (item) => ({ ...item }))).rejects.toThrow(
+    const reprice = (item: object) => ({ ...item, price: Array.isArray(Object(item).price) ? [1, 3] : 3 })
+    await expect(rewritten(stored, schema, reprice)).rejects.toThrow(
       /converts price.* of "k" and would convert its own result again/,
     )
     expect(await store.getJson('k')).toEqual(stored)
+  })
+
+  it('accepts an update that leaves a converted field alone, in any order of the fields', async () => {
+    const body = z.string().transform((text) => text.replaceAll('&', '&amp;'))
+    const schema = z.object({ body, isPinned: z.boolean().optional(), likes: z.number() })
+    const stored = { body: 'Q&A', likes: 0 }
+    for (const change of [{ likes: 1 }, { isPinned: true }])
+      expect(await rewritten(stored, schema, (post) => ({ ...post, ...change }))).toEqual({
+        ...stored,
+        ...change,
+      })
   })
 
   it('accepts a schema whose conversions end after one step, or depend on the clock', async () => {
