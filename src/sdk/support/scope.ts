@@ -12,6 +12,14 @@ type Cleanup = (reason: TrivetError, runAsOwner: RunInContext) => Promise<unknow
 
 type BoundCleanup = (reason: TrivetError) => Promise<unknown>
 
+/**
+ * Cleanups run in waves, because a cluster cannot release many thousands of locks or leases within one timeout. Those
+ * of later waves stay held and renewed until their turn.
+ */
+const cleanupsPerWave = 500
+/** After a slower wave all other cleanups start at once, so that an outage does not cost a timeout for each wave. */
+const maxWaveMs = 4000
+
 export class LifecycleScope {
   readonly #aborter = new AbortController()
   readonly #parent: LifecycleScope | undefined
@@ -68,6 +76,24 @@ export class LifecycleScope {
   async close(subject: string): Promise<void> {
     const reason = new TrivetError('invalid-store', `${subject} is closed`)
     this.#aborter.abort(reason)
-    await Promise.all(Array.from(this.#cleanups, (cleanup) => cleanup(reason)))
+    const cleanups = [...this.#cleanups]
+    const results: Promise<unknown>[] = []
+    let isStalled = false
+    while (cleanups.length > 0) {
+      const wave = cleanups.splice(0, cleanupsPerWave).map((cleanup) => cleanup(reason))
+      results.push(...wave)
+      if (cleanups.length > 0 && !isStalled) isStalled = !(await settlesWithin(wave, maxWaveMs))
+    }
+    await Promise.all(results)
   }
+}
+
+function settlesWithin(promises: readonly Promise<unknown>[], ms: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(() => resolve(false), ms)
+    void Promise.allSettled(promises).then(() => {
+      clearTimeout(timer)
+      resolve(true)
+    })
+  })
 }
