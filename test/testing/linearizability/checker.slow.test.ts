@@ -529,6 +529,17 @@ describe('a violation', () => {
     )
   })
 
+  it('the report does not blame a slow read whose value was written after the violation', () => {
+    const stale = call(4, 5, get, absent)
+    const verdict = checkLinearizability(keyValueModel, [
+      call(0, 1, set('1'), written),
+      call(2, 9, get, found('2')),
+      stale,
+      call(6, 7, set('2'), written),
+    ])
+    expect(verdict).toMatchObject({ calls: [{ operation: set('1') }, stale] })
+  })
+
   it('the report of a violation names its key, and omits other keys', () => {
     const other: Operation = { type: 'set', key: 'other', value: 'x' }
     const verdict = checkLinearizability(keyValueModel, [
