@@ -4,7 +4,7 @@
 import { dataWriteRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { KeyReadQuery, StalenessQuery } from '../schemas/keys.ts'
-import { documentJsonAndMsgpack } from '../schemas/openapi.ts'
+import { documentJsonAndMsgpack, withRowFrames } from '../schemas/openapi.ts'
 import {
   BatchRequest,
   BatchResponse,
@@ -33,7 +33,10 @@ export const operationRoutes = [
     summary: 'Execute a conditional transaction on any granted stores',
     query: StalenessQuery,
     handlerChecksRequestItself: true,
-    openApi: documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
+    openApi: withRowFrames(
+      documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
+      'A transaction with only gets may respond with one frame',
+    ),
     handler: ({ batchHandler, reply }) => batchHandler.serve(reply, '/v1/transactions'),
   }),
 ]

@@ -12,6 +12,7 @@ import {
   problemType,
   headers as trivetHeaders,
 } from '../../protocol/rest.ts'
+import { rowFramesType } from '../../protocol/row-frames.ts'
 import { extractTitledSchemas } from './named-schemas.ts'
 
 const requestHeaderDescriptions: Readonly<Record<string, string>> = {
@@ -37,8 +38,7 @@ export type OpenApiOverrides = {
 }
 
 export const eventStreamResponse = {
-  description:
-    'Events: set, delete, expire, progress; at the end lagged, compacted, revoked, store-dropped or closing',
+  description: `Events: set, delete, expire, progress; at the end lagged, compacted, revoked, store-dropped or closing. If Accept also has ${rowFramesType}, the keys of a snapshot come in events rows`,
   content: { 'text/event-stream': { schema: { type: 'string' } } },
 }
 
@@ -227,6 +227,18 @@ export function documentPageOrStream(page: TSchema, line: TSchema): OpenApiOverr
   const description = 'One JSON object, or with `Accept: application/x-ndjson` a stream of lines'
   const content = { 'application/json': { schema: page }, [ndjsonType]: { schema: line } }
   return { response: { 200: { description, content } } }
+}
+
+/** Adds the binary form of keys to the successful response. `description` says what the frames hold. */
+export function withRowFrames(overrides: OpenApiOverrides, description: string): OpenApiOverrides {
+  const success = Object(overrides.response?.[200])
+  const schema = {
+    type: 'string',
+    format: 'binary',
+    description: `Only if Accept has this type. ${description}`,
+  }
+  const content = { ...success.content, [rowFramesType]: { schema } }
+  return { ...overrides, response: { ...overrides.response, 200: { ...success, content } } }
 }
 
 export function documentPlainText(schema: TSchema): OpenApiOverrides {

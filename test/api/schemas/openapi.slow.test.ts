@@ -2,6 +2,7 @@
 // against the schemas.
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { rowFramesType } from '../../../src/protocol/row-frames.ts'
 import { nameOf, sampleOf, schemaViolation } from '../../support/openapi-requests.ts'
 import {
   encodeSample,
@@ -171,4 +172,11 @@ test('the OpenAPI document has 64-bit integers, tagged operations, and no name o
       expect(Object.keys(schema.discriminator.mapping), name).toHaveLength(schema.oneOf.length)
     return schema
   })
+})
+
+test('the OpenAPI document has the type of rows as bytes for exactly the operations that respond with it', () => {
+  const withRows = fixture.operations.filter(
+    ({ responses }) => responses['200']?.[rowFramesType] !== undefined,
+  )
+  expect(withRows.map(nameOf).toSorted()).toEqual(['GET /v1/stores/{store}/keys', 'POST /v1/transactions'])
 })
