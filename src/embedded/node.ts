@@ -1,6 +1,7 @@
 // A node inside an application. It is a member of a cluster, and the application uses its stores without a
 // network.
 
+import { realpath } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { resolve, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -117,8 +118,7 @@ export class Node implements AsyncDisposable {
     })
     const timeoutMs = toMilliseconds(options.timeout ?? '5s', 'timeout')
     // A test gives each run a new directory, and keeps its configuration file.
-    const isDisposable =
-      options.data !== undefined && resolve(options.data).startsWith(resolve(tmpdir()) + sep)
+    const isDisposable = options.data !== undefined && (await isInTemporaryDirectory(options.data))
     const node = await openNode({
       settings,
       data: options.data ?? own.data,
@@ -288,4 +288,10 @@ function throwUncaught(error: Error): void {
   queueMicrotask(() => {
     throw error
   })
+}
+
+/** On macOS the temporary directory is behind a symbolic link, and libraries for temporary files resolve that. */
+async function isInTemporaryDirectory(path: string): Promise<boolean> {
+  const directories = [resolve(tmpdir()), await realpath(tmpdir()).catch(() => resolve(tmpdir()))]
+  return directories.some((directory) => resolve(path).startsWith(directory + sep))
 }

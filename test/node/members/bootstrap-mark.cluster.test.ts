@@ -4,9 +4,9 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, mkdtemp, readFile, realpath, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { Node } from '../../../src/embedded/index.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -163,4 +163,16 @@ it('an embedded node gets the mark at any start, and heeds it unless its data is
   await runIn(await temporaryDirectory())
   await using emptied = await Node.start({ config, node: 'n1', data: join(lasting, 'empty') })
   await eventually(() => expect(emptied.unreadiness().join()).toContain('has run before'))
+})
+
+it('an embedded node also knows the temporary directory by its real path, which differs on macOS', async () => {
+  const { config, mark } = await oneMachine()
+  const real = await realpath(await temporaryDirectory())
+  const link = join(await temporaryDirectory(), 'link')
+  await symlink(real, link)
+  vi.stubEnv('TMPDIR', link)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  await using node = await Node.start({ config, node: 'n1', data: join(real, 'data') })
+  await node.ready()
+  expect(existsSync(mark)).toBe(false)
 })
