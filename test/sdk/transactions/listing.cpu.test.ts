@@ -138,6 +138,61 @@ it(
 )
 
 it(
+  'a function that copies the expiry of a listed key does not undo a renewal',
+  onOneNode(async ({ client, rival }) => {
+    const typed = rival.typed(z.number(), { prefix: 'r/' })
+    const copies: Record<string, (tx: Transaction, renew: () => Promise<void>) => Promise<void>> = {
+      async expires(tx, renew) {
+        const [entry] = await tx.getRange(store, { prefix: 'r/' })
+        await renew()
+        tx.set(store, 'r/1', '2', { expires: entry?.expires })
+      },
+      async 'a move in a typed store'(tx, renew) {
+        const [entry] = await tx.getRange(typed)
+        await renew()
+        tx.delete(typed, '1')
+        tx.set(typed, '2', 2, { ttl: Number(entry?.expires) - Date.now() })
+      },
+    }
+    for (const [name, copy] of Object.entries(copies)) {
+      await rival.set('r/1', '1', { ttl: '1m' })
+      let runs = 0
+      await client.transact((tx) =>
+        copy(tx, async () => {
+          if (++runs === 1) await rival.touch('r/1', { ttl: '1h' })
+        }),
+      )
+      const [entry] = (await rival.list({ prefix: 'r/' })).entries
+      expect(Number(entry?.expires) - Date.now(), name).toBeGreaterThan(3_000_000)
+    }
+  }),
+)
+
+it(
+  'a renewal of a listed key is no conflict unless the function reads its expiry and writes the key',
+  onOneNode(async ({ client, rival }) => {
+    const keys = Array.from({ length: 999 }, (_, at) => `r/${at}`)
+    await rival.setMany(
+      keys.map((key) => [key, '']),
+      { ttl: '1m' },
+    )
+    const renew = () => rival.touch('r/1', { ttl: '1h' })
+    const list = (tx: Transaction) => tx.getRange(store, { prefix: 'r/' })
+    expect(await countRuns(client, (tx) => list(tx).then((entries) => structuredClone(entries)), renew)).toBe(
+      1,
+    )
+    const deleteAll = async (tx: Transaction) => {
+      for (const { key } of await list(tx)) tx.delete(store, key)
+    }
+    const copyAll = client.transact(async (tx) => {
+      for (const { key, expires } of await list(tx)) tx.set(store, key, '', { expires })
+    })
+    await expect(copyAll).rejects.toThrow('must read at most 1000 keys')
+    expect(await countRuns(client, deleteAll, renew)).toBe(1)
+  }),
+)
+
+it(
   'a function that only reads gets a listing and a key from one revision',
   onOneNode(async ({ client, rival }) => {
     let runs = 0
