@@ -9,6 +9,7 @@ import { commitOf, load, machineFacts } from './machine.ts'
 import { programs } from './programs/all.ts'
 import { besideWriterPrograms } from './programs/beside-writer.ts'
 import { type BulkProgram, bulkPrograms, redisMset } from './programs/bulk.ts'
+import { embeddedPrograms, interfacePrograms, programsByInterface } from './programs/interfaces.ts'
 import { runProgram } from './programs/program.ts'
 import { rangePrograms } from './programs/ranges.ts'
 import { fill, Relays, removalDelayMs, type System, settle, startSystem } from './programs/systems.ts'
@@ -19,7 +20,24 @@ import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
 const namesOf = (group: readonly BulkProgram[]): string[] => group.map(({ name }) => name)
-const allPrograms = [...programs, ...bulkPrograms, ...rangePrograms, ...besideWriterPrograms]
+const allPrograms = [
+  ...programs,
+  ...bulkPrograms,
+  ...rangePrograms,
+  ...besideWriterPrograms,
+  ...interfacePrograms,
+  ...embeddedPrograms,
+]
+
+/** `--programs` takes the names of these groups too. A program's row is in the table of the first group that has it. */
+const groups = new Map<string, readonly BulkProgram[]>(
+  Object.entries({
+    bulk: bulkPrograms,
+    ...programsByInterface,
+    interfaces: interfacePrograms,
+    embedded: embeddedPrograms,
+  }),
+)
 
 /**
  * The two round trips of `--count`. Programs have the same size with both, so any difference in time comes
@@ -33,7 +51,9 @@ const usage = `npm run bench:programs -- [options]
   --systems A,B       of trivet, release and etcd (all; release needs --release)
   --programs A,B      of ${namesOf(programs).join(', ')} (all of these),
                       and of ${namesOf(bulkPrograms).join(', ')} ("bulk" names them all),
-                      and of ${namesOf([...rangePrograms, ...besideWriterPrograms]).join(', ')}
+                      and of ${namesOf([...rangePrograms, ...besideWriterPrograms]).join(', ')},
+                      and of the groups ${Object.keys(programsByInterface).join(', ')} ("interfaces" names them all) and embedded,
+                      or of their programs, such as rest-list-large
   --round-trips A,B   between nodes, in milliseconds (0,2,20)
   --count             count round trips instead, which also works on a busy machine
   --rounds N          how often each program runs (7; with --count: 3)
@@ -57,6 +77,7 @@ type Options = {
   readonly voters: number
   readonly hasTls: boolean
   readonly isFresh: boolean
+  readonly embedsLeader: boolean
   readonly fill: number
   readonly out: string
 }
@@ -83,10 +104,13 @@ function readOptions(args: string[]): Options {
   })
   const { release, count, threads } = values
   if (count && values['round-trips'] !== undefined) throw new Error('--count chooses its own round trips.')
-  const chosen = someOf([...namesOf(allPrograms), 'bulk'], {
+  const chosen = someOf([...namesOf(allPrograms), ...groups.keys()], {
     flag: 'programs',
     given: values.programs ?? namesOf(programs).join(),
-  }).flatMap((name) => (name === 'bulk' ? namesOf(bulkPrograms) : name))
+  }).flatMap((name) => groups.get(name)?.map((program) => program.name) ?? name)
+  const embeddedCount = chosen.filter((name) => namesOf(embeddedPrograms).includes(name)).length
+  if (embeddedCount > 0 && embeddedCount < chosen.length)
+    throw new Error('The embedded programs need other clusters than the rest: give them a run of their own.')
   const available = ['trivet', ...(release === undefined ? [] : ['release']), 'etcd']
   const roundTrips = (values['round-trips'] ?? '0,2,20').split(',')
   return {
@@ -103,6 +127,7 @@ function readOptions(args: string[]): Options {
     voters: wholeNumber({ flag: 'voters', given: values.voters ?? '3' }, 3),
     hasTls: values.tls,
     isFresh: values.fresh,
+    embedsLeader: embeddedCount > 0,
     fill: wholeNumber({ flag: 'fill', given: values.fill ?? '0' }),
     out: values.out ?? join(root, 'bench/results'),
   }
@@ -123,7 +148,7 @@ function wholeNumber({ flag, given }: Flag<string>, least = 0): number {
 }
 
 async function findEngines({ systems, release, programs }: Options): Promise<Engine[]> {
-  const speaksRedis = programs.includes(redisMset)
+  const speaksRedis = [redisMset, ...programsByInterface.redis].some((program) => programs.includes(program))
   const engines: Engine[] = []
   if (systems.includes('trivet')) {
     const version = `${(await thisTrivet()).version}, commit ${await commitOf(root)}`
@@ -191,8 +216,8 @@ const afterFillLimitMs = 60_000
 async function measure(engines: readonly Engine[], options: Options): Promise<Sample[]> {
   await using stack = new AsyncDisposableStack()
   const relays = stack.use(new Relays())
-  const { threads, voters, hasTls, isFresh } = options
-  const systemOptions = { startRelay: relays.start, threads, voters, hasTls, isFresh }
+  const { threads, voters, hasTls, isFresh, embedsLeader } = options
+  const systemOptions = { startRelay: relays.start, threads, voters, hasTls, isFresh, embedsLeader }
   const systems: System[] = []
   for (const engine of engines) {
     announce(`starting ${engine.name}`)
@@ -220,10 +245,10 @@ async function measure(engines: readonly Engine[], options: Options): Promise<Sa
 
 /** A heading and a table for each group of programs that has run. */
 function tablesOf(samples: readonly Sample[], systems: readonly string[], { counts }: Options): string[] {
-  const bulkNames = namesOf(bulkPrograms)
-  const groups = Map.groupBy(samples, ({ program }) => (bulkNames.includes(program) ? 'Bulk' : 'Ordinary'))
-  return [...groups].flatMap(([group, own]) => [
-    `# ${group} programs: ${counts ? 'round trips' : 'times'}`,
+  const groupOf = ({ program }: Sample): string =>
+    [...groups].find(([, group]) => namesOf(group).includes(program))?.[0] ?? 'ordinary'
+  return [...Map.groupBy(samples, groupOf)].flatMap(([group, own]) => [
+    `# The ${group} programs: ${counts ? 'round trips' : 'times'}`,
     counts ? countTable(own, systems, countedLinks) : timeTable(own, systems),
     ...(!counts && systems.length > 1 ? [meanTable(own, systems)] : []),
   ])

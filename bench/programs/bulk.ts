@@ -6,12 +6,18 @@ import { hash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Redis } from 'ioredis'
+import type { Node } from '../../src/embedded/index.ts'
+import type { Exchange } from '../systems/engine.ts'
 import { output } from '../systems/processes.ts'
 import { each, putMany } from './all.ts'
 import { groupsOf, type Pair, type Program, pairs, type TrivetClient, thousands } from './program.ts'
 
 /** The ways into one node of Trivet besides the SDK. */
 export type NodeClient = TrivetClient & {
+  /** The system's name in the tables, which for a release is its version. */
+  readonly system: string
+  /** Sends a request with the client's token, and returns the body of its response. */
+  readonly send: (request: Exchange) => Promise<string>
   /** Posts JSON to the node, and returns the JSON of its response. */
   readonly call: (path: string, body: object) => Promise<Record<string, unknown>>
   readonly redis: () => Promise<Redis>
@@ -19,6 +25,13 @@ export type NodeClient = TrivetClient & {
   readonly command: { readonly main: string; readonly environment: Readonly<Record<string, string>> }
   /** A directory that lasts as long as the cluster. */
   readonly directory: string
+  /** The same ways with another token. */
+  readonly as: (token: {
+    readonly name: string
+    readonly secret: string
+  }) => Promise<NodeClient & AsyncDisposable>
+  /** The node of `store`, if it runs in this process. The other ways then lead to a follower. */
+  readonly embedded?: Node
 }
 
 export type BulkProgram = Program<NodeClient>

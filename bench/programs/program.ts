@@ -44,6 +44,9 @@ type Sizes = {
 
 type Undo = () => Promise<unknown>
 
+/** A program may resolve with this function, to check its results or to tidy up after the measured time. */
+export type Later = () => Promise<unknown>
+
 /** A program writes only keys below `work/`. It may read those of `catalog`. */
 export type Program<C = TrivetClient> = {
   readonly name: string
@@ -55,6 +58,7 @@ export type Program<C = TrivetClient> = {
   readonly deletesLargeRange?: true
   /** Runs before the measured time. It may return a function that undoes its work after the run. */
   readonly prepareTrivet?: (clients: Clients<C>) => Promise<Undo | undefined>
+  readonly prepareEtcd?: (clients: Clients<EtcdClient>) => Promise<Undo | undefined>
   readonly trivet: (clients: Clients<C>, size: number) => Promise<unknown>
   /** Absent if etcd has nothing like it. */
   readonly etcd?: (clients: Clients<EtcdClient>, size: number) => Promise<unknown>
@@ -132,8 +136,9 @@ export async function runProgram<C>(
   await settle()
   try {
     const start = performance.now()
-    await subject.execute(program, size)
+    const later = await subject.execute(program, size)
     const milliseconds = performance.now() - start
+    if (typeof later === 'function') await later()
     assertSamePairs(await subject.read('work/'), program.after(size))
     return milliseconds
   } finally {

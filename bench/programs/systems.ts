@@ -16,6 +16,7 @@ import { removeDirectory, temporaryDirectory } from '../systems/processes.ts'
 import { ca, serverName, tlsFiles } from '../systems/tls.ts'
 import { each, putMany } from './all.ts'
 import type { NodeClient } from './bulk.ts'
+import { embedLeader } from './interfaces-embedded.ts'
 import {
   type Clients,
   catalog,
@@ -59,16 +60,22 @@ export type System = {
   subject(): Promise<Subject<NodeClient>>
 }
 
-type SystemOptions = LayoutOptions & { readonly voters: number; readonly isFresh: boolean }
+type SystemOptions = LayoutOptions & {
+  readonly voters: number
+  readonly isFresh: boolean
+  readonly embedsLeader: boolean
+}
 
 /** Starts the nodes and their clients, writes the catalog, and ages the store unless `isFresh`. `stack` ends them. */
 export async function startSystem(
   engine: Engine,
-  { voters, isFresh, ...options }: SystemOptions,
+  { voters, isFresh, embedsLeader, ...options }: SystemOptions,
   stack: AsyncDisposableStack,
 ): Promise<System> {
   const cluster = stack.use(await Cluster.start(engine, voters, options))
-  const subject = await (engine.isTrivet ? trivetSubjects : etcdSubjects)(cluster, stack)
+  const subject = await (engine.isTrivet
+    ? trivetSubjects(cluster, stack, { embedsLeader })
+    : etcdSubjects(cluster, stack))
   await (await subject()).write(catalog)
   if (!isFresh) await age(await subject())
   return { cluster, subject }
@@ -94,13 +101,17 @@ async function age(subject: Subject<NodeClient>): Promise<void> {
 
 const isTls = (url: string): boolean => url.startsWith('https:')
 
-async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
+async function trivetSubjects(
+  cluster: Cluster,
+  stack: AsyncDisposableStack,
+  { embedsLeader }: Pick<SystemOptions, 'embedsLeader'>,
+): Promise<System['subject']> {
   const target = cluster.layout.client(cluster.urls)
   if (target.type !== 'trivet') throw new Error(`${cluster.engine.name} has no SDK.`)
-  const { token, main } = target
+  const { main } = target
   const sdk: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
   const directory = stack.adopt(temporaryDirectory(), removeDirectory)
-  const connect = (url: string): NodeClient => {
+  const connect = (url: string, token = target.token, owner = stack): NodeClient => {
     // The timeout is long, so that a busy machine shows as a time and not as a failure.
     const client = sdk.connect({
       endpoints: [url],
@@ -113,8 +124,11 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
     return {
       client,
       store: client.store('default'),
-      call: (path, body) => callJson(url, post(path, body), { authorization: `Bearer ${token}` }),
-      redis: () => (redis ??= connectRedis(cluster, url, stack)),
+      system: cluster.engine.name,
+      send: (request) => send(url, request, { authorization: `Bearer ${token}` }),
+      call: async (path, body) =>
+        JSON.parse(await send(url, post(path, body), { authorization: `Bearer ${token}` })),
+      redis: () => (redis ??= connectRedis(cluster, { url, token }, owner)),
       command: {
         main,
         environment: {
@@ -124,12 +138,20 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
         },
       },
       directory,
+      as: async ({ secret }) => {
+        const own = new AsyncDisposableStack()
+        const other = connect(url, secret, own)
+        own.use(other.client)
+        return { ...other, [Symbol.asyncDispose]: () => own.disposeAsync() }
+      },
     }
   }
-  const clients = cluster.urls.map(connect)
+  const clients = cluster.urls.map((url) => connect(url))
   for (const { client } of clients) stack.use(client)
+  const embeddedLeader = embedsLeader ? await embedLeader(cluster, clients, stack) : undefined
   return async () => {
-    const roles = await byRole(cluster, clients, connect)
+    const leader = await embeddedLeader?.()
+    const roles = { ...(await byRole(cluster, clients, connect)), ...(leader && { leader }) }
     return { ...trivetSubject(roles), remove: (prefix) => removeInSmallRanges(roles.leader.store, prefix) }
   }
 }
@@ -144,12 +166,17 @@ async function removeInSmallRanges(store: Store, prefix: string): Promise<void> 
   )
 }
 
-async function connectRedis(cluster: Cluster, url: string, stack: AsyncDisposableStack): Promise<Redis> {
+async function connectRedis(
+  cluster: Cluster,
+  { url, token }: { readonly url: string; readonly token: string },
+  stack: AsyncDisposableStack,
+): Promise<Redis> {
   const id = cluster.ids[cluster.urls.indexOf(url)] ?? ''
   const target = cluster.layout.redis?.get(id) ?? assert.fail(`${cluster.engine.name} runs without Redis.`)
   const redis = new Redis({
     host: '127.0.0.1',
     ...target,
+    password: token,
     lazyConnect: true,
     ...(isTls(url) && { tls: { ca } }),
   })
@@ -158,14 +185,10 @@ async function connectRedis(cluster: Cluster, url: string, stack: AsyncDisposabl
   return redis
 }
 
-async function callJson(
-  url: string,
-  request: Exchange,
-  headers: Exchange['headers'] = {},
-): Promise<Record<string, string>> {
+async function send(url: string, request: Exchange, headers: Exchange['headers'] = {}): Promise<string> {
   const reply = await exchange(url, { ...request, headers: { ...request.headers, ...headers } })
   if (!isDone(reply)) throw new Error(`${request.path} answered ${reply.status}: ${reply.body}`)
-  return JSON.parse(reply.body)
+  return reply.body
 }
 
 async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
@@ -175,7 +198,7 @@ async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Prom
       grpcOptions: { 'grpc.max_receive_message_length': -1, 'grpc.ssl_target_name_override': serverName },
       ...(isTls(url) && { credentials: { rootCertificate: Buffer.from(ca) } }),
     }),
-    call: (path, body) => callJson(url, post(path, body)),
+    call: async (path, body) => JSON.parse(await send(url, post(path, body))),
   })
   const clients = cluster.urls.map(connect)
   for (const { etcd } of clients) stack.defer(() => etcd.close())
@@ -195,6 +218,7 @@ function etcdSubject(clients: Clients<EtcdClient>): Subject<NodeClient> {
       const { header } = await etcd.get('missing').exec()
       await etcd.kv.compact({ revision: header.revision, physical: true })
     },
+    prepare: async (program) => program.prepareEtcd?.(clients),
     execute: (program, size) => program.etcd?.(clients, size) ?? assert.fail(`etcd has no ${program.name}.`),
   }
 }

@@ -4,7 +4,7 @@ import type { Command } from './processes.ts'
 
 /** One HTTP request, without the node it goes to. */
 export type Exchange = {
-  readonly method: 'GET' | 'PUT' | 'POST'
+  readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
   readonly path: string
   readonly headers: Readonly<Record<string, string>>
   readonly body?: Buffer

@@ -26,6 +26,12 @@ describe('a benchmark run', () => {
     await expect(runLeaving(pairs('work/', 2, 100))).rejects.toThrow('wrong value')
     await expect(runLeaving(pairs('work/', 3))).rejects.toThrow('other keys')
   })
+
+  it('fails if a check fails that the workload has left for after the measured time', async () => {
+    const execute = async () => () => Promise.reject(new Error('a wrong value was read'))
+    const subject = { write: nothing, execute, read: async () => expected, remove: nothing }
+    await expect(runProgram(program, subject, { size: 1, settle: nothing })).rejects.toThrow('was read')
+  })
 })
 
 describe("the benchmark's result tables", () => {
