@@ -65,7 +65,7 @@ type Listed = { readonly key: string; readonly value: string; readonly revision:
 
 function restCalls(node: NodeClient): Pick<Calls, HttpCall> {
   const send = (method: Exchange['method'], path: string): Promise<string> =>
-    node.send({ method, path, headers: {} })
+    node.send({ method, path, headers: { 'trivet-timeout': '30s' } })
   const put = ([key, text]: Row, query = ''): Promise<string> => {
     const headers = { 'content-type': 'application/json' }
     return node.send({ method: 'PUT', path: keyPath(key) + query, headers, body: Buffer.from(text) })

@@ -37,9 +37,10 @@ function orderOf(key: string, lineCount: number): Order {
 
 type Shape = { readonly folders: number; readonly keys: number; readonly lines: number }
 
-function input({ folders, keys, lines }: Shape): Input {
+/** Inputs of different shapes or names share no prefix, so that a small listing passes no deleted keys of a large input. */
+export function input({ folders, keys, lines }: Shape, name = 'größe'): Input {
   const folderOf = (number: number): Folder => {
-    const prefix = `work/größe-${number}/`
+    const prefix = `work/${name}-${keys}x${lines}-${number}/`
     const stem = keys > 7 ? 'заказы клиентов/東京都渋谷区/übergrößenträger-🚚-' : 'order-'
     const names = times(keys, (index) => prefix + stem + String(index).padStart(5, '0'))
     return { prefix, rows: names.map((key) => [key, JSON.stringify(orderOf(key, lines))]) }

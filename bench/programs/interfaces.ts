@@ -6,7 +6,7 @@ import { formatLimits } from '../../src/store/model/limits.ts'
 import type { BulkProgram } from './bulk.ts'
 import { type Calls, type Interface, redis, rest, sdk } from './interfaces-calls.ts'
 import { commands } from './interfaces-command.ts'
-import { type Input, inputs, pairsOf } from './interfaces-inputs.ts'
+import { type Input, input, inputs, pairsOf } from './interfaces-inputs.ts'
 import * as tasks from './interfaces-tasks.ts'
 
 function programOf({ name, before, after, trivet, etcd }: tasks.Task, input: Input): BulkProgram {
@@ -44,6 +44,13 @@ function sized(task: tasks.Task, small: Input, large: Input): BulkProgram[] {
 const { oneKey, sevenKeys, fiveTimesSevenKeys, keys930, keys2300, keys13000 } = inputs
 const { sevenOf37Kb, oneOf700Kb, threeOf700Kb } = inputs
 
+/** A revert scans the whole history of its prefix, so no other program may write there. */
+function reverts(task: tasks.Task, { smallFolders }: { readonly smallFolders: number }): BulkProgram[] {
+  const name = `zurück-${task.name}`
+  const small = input({ folders: smallFolders, keys: 7, lines: 1 }, name)
+  return sized(task, small, input({ folders: 1, keys: 2300, lines: 3 }, name))
+}
+
 /** The tasks that REST, the SDK and Redis all have. */
 function common(
   through: Interface<'set' | 'get' | 'list' | 'setMany' | 'getMany' | 'deleteMany'>,
@@ -67,7 +74,7 @@ function beyondRedis(
   return [
     ...sized(tasks.checkRange(through), fiveTimesSevenKeys, keys930),
     ...sized(tasks.deleteRange(through), fiveTimesSevenKeys, largeRange),
-    ...sized(tasks.revert(through), fiveTimesSevenKeys, keys2300),
+    ...reverts(tasks.revert(through), { smallFolders: 5 }),
     ...sized(tasks.openLeases(through), sevenKeys, keys930),
     ...sized(tasks.closeLeases(through), sevenKeys, keys930),
   ]
@@ -92,7 +99,7 @@ export const programsByInterface = {
     ...sized(commands.get, oneKey, oneOf700Kb),
     ...sized(commands.keys, sevenKeys, keys2300),
     ...sized(commands.deleteRange, sevenKeys, keys930),
-    ...sized(commands.revert, sevenKeys, keys2300),
+    ...reverts(commands.revert, { smallFolders: 1 }),
     ...sized(commands.export, sevenKeys, keys2300),
     ...sized(commands.import, sevenKeys, keys2300),
     ...sized(commands.copy, sevenKeys, keys2300),
