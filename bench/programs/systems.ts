@@ -186,7 +186,11 @@ async function connectRedis(
 }
 
 async function send(url: string, request: Exchange, headers: Exchange['headers'] = {}): Promise<string> {
-  const reply = await exchange(url, { ...request, headers: { ...request.headers, ...headers } }, { timeoutMs: 30_000 })
+  const reply = await exchange(
+    url,
+    { ...request, headers: { ...request.headers, ...headers } },
+    { timeoutMs: 30_000 },
+  )
   if (!isDone(reply)) throw new Error(`${request.path} answered ${reply.status}: ${reply.body}`)
   return reply.body
 }
