@@ -105,6 +105,33 @@ function splitRange(model: Model, found: FoundStore, range: KeyRange) {
   return { gone, spared }
 }
 
+/** Refuses a delete with `keepsHistory` that a trim could cut. The model has no budget of histories. */
+export function refuseNotUndoable(
+  model: Model,
+  found: FoundStore,
+  range: KeyRange,
+  token: Token,
+): Refused | undefined {
+  const { definition, records } = found.store
+  const { history, historyBytes = 2 ** 31 } = definition
+  if (history === undefined) return undefined
+  // Each deleted key repeats the names of its author, the author's minter and the first minter.
+  const names = [token.name]
+  for (let one: Token | undefined = token; one?.mintedBy !== undefined;) {
+    const { mintedBy }: Token = one
+    names[Math.min(2, names.length)] = mintedBy
+    one = model.tokens.find(({ name }) => name === mintedBy)
+  }
+  const used = splitRange(model, found, range).gone.reduce((sum, key) => {
+    const { contentType = '', value = '' } = records.get(key) ?? {}
+    return sum + 150 + 3 * key.length + contentType.length + value.length + names.join('\n').length
+  }, 0)
+  const limit = Math.floor((historyBytes * 127) / 128)
+  return used > limit
+    ? { type: 'refused', code: 'quota-exceeded', field: 'historyBytes', limit, used }
+    : undefined
+}
+
 export function deleteRange(model: Model, found: FoundStore, range: KeyRange) {
   const { gone, spared } = splitRange(model, found, range)
   for (const key of gone) found.store.records.delete(key)

@@ -7,7 +7,7 @@ import { indexOfLazySession } from '../../../src/store/model/session-id.ts'
 import type { Token } from '../../../src/store/model/tokens.ts'
 import { holderOf, identityOf, mayAccess } from './access.ts'
 import { administer, collect } from './administration.ts'
-import { changeKey, deleteRange, expire, refuseRange, scanRange } from './keys.ts'
+import { changeKey, deleteRange, expire, refuseNotUndoable, refuseRange, scanRange } from './keys.ts'
 import { decideLease } from './leases.ts'
 import { type Ownership, ownershipOf, refuseKey, refuseSession, refuseWrite, type Sender } from './limits.ts'
 import { appStore, copyRecords, findStore, isExpired, recordChanges, storeNamed, text } from './records.ts'
@@ -200,8 +200,10 @@ function decide(model: Model, command: RetryableCommand, token: Token): Outcome 
       }
       const found = findStore(model, token, name)
       if (found === undefined) return { type: 'refused', code: 'no-such-store' }
-      const tooLarge = refuseRange(model, scanRange(model, found, command), command.maxKeys)
-      if (tooLarge !== undefined) return tooLarge
+      const refusal =
+        refuseRange(model, scanRange(model, found, command), command.maxKeys) ??
+        (command.keepsHistory && refuseNotUndoable(model, found, command, token))
+      if (refusal !== undefined) return refusal
       const before = copyRecords(model)
       const result = deleteRange(model, found, command)
       model.revision += 1

@@ -17,6 +17,7 @@ describe('replaying a generated log', () => {
       /^result-too-large/,
       /^conflict/,
       /^max/,
+      /^historyBytes/,
       /lease/,
       /^tokens/,
       /sessions/,

@@ -3,6 +3,7 @@
 
 import { decodeRows } from '../../../src/protocol/backup.ts'
 import type { Command, Operation, RestoreStep } from '../../../src/store/model/commands.ts'
+import { supports } from '../../../src/store/model/features.ts'
 import type { Principal } from '../../../src/store/model/tokens.ts'
 import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
@@ -119,12 +120,13 @@ export class Scenarios {
 
   /**
    * Deletes overlapping or adjacent ranges soon after each other, mixed with writes into the ranges and
-   * changes of their store.
+   * changes of their store. Some deletes must fit into a small history.
    */
   async *series(): Scenario {
     const random = this.#random
     const access = yield* this.#pickStore()
     yield* this.#fill(access)
+    const mayKeepHistory = supports(this.#state.commandVersion, 'guardedRangeDeletes')
     const step = (): Command[] => {
       const at = random.below(keysOfScenarios.length)
       const start = keysOfScenarios[at] ?? ''
@@ -150,10 +152,13 @@ export class Scenarios {
         prefix: bytes(''),
         start: bytes(start),
         end: bytes(end),
+        ...(mayKeepHistory && random.happens(0.4) && { keepsHistory: true }),
       }
       return [random.happens(0.8) ? range : this.#prefixTransaction(access), ...random.pick(inside)]
     }
+    const changes = { historyBytes: random.pick([null, 500, 2000]) }
     yield [
+      { type: 'updateStore', token: admin, name: access.store, changes },
       { type: 'limitHistory', budgetBytes: random.happens(0.3) ? undefined : random.pick([5000, 2 ** 30]) },
       ...step(),
     ]
