@@ -6,7 +6,7 @@ import { generate } from '../requests/run.ts'
 
 it.concurrent.each([
   { threads: defaultThreads, seed: 1, rounds: 6 },
-  { threads: 0, seed: 7, rounds: 3 },
+  { threads: 0, seed: 11, rounds: 3 },
 ])(
   'generated requests crash no node and get only documented responses, with $threads client threads',
   async (options) => {

@@ -84,6 +84,8 @@ export async function resetContents(cluster: MixedCluster): Promise<void> {
     }
   }
   for (const store of stores) await cluster.admin('DELETE', `/v1/stores/${store}/keys?all=true`)
+  // The deletes above spare locks.
+  await cluster.admin('DELETE', '/v1/stores/small/keys?prefix=in/job/.lock/')
   await cluster.admin('DELETE', '/v1/stores/self/keys?all=true', { secret: secretOf(tokenName('app')) })
   const large = ['in/large', 'in/large/1', 'in/large/2', 'in/large/3'].map((key) => [
     key,

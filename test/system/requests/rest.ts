@@ -559,6 +559,32 @@ class Operations {
   }
 }
 
+/** The items of a batch that are no operation on one key. */
+const batchItems: readonly ((draw: Draw, form: Operations) => { readonly op: string })[] = [
+  (draw, form) => ({ op: 'transaction', ...transactionFields(draw, form) }),
+  (draw) => ({
+    op: 'deleteRange',
+    store: draw.store(),
+    ...range(draw),
+    all: draw.maybe(() => true, 0.1),
+    keepHistory: draw.maybe(() => true),
+    locks: draw.maybe(() => draw.text('spare', 5)),
+  }),
+  (draw) => ({
+    op: 'list',
+    store: draw.store(),
+    ...range(draw),
+    limit: draw.maybe(() => draw.number(2, 10_000), 0.8),
+    cursor: draw.maybe(() => draw.text('AAAA', 5000), 0.05),
+    reverse: draw.maybe(() => true),
+    values: draw.maybe(() => true, 0.7),
+  }),
+  (draw) =>
+    draw.happens(0.3)
+      ? { op: 'grantLease', ttl: draw.duration() }
+      : { op: draw.pick(['renewLease', 'revokeLease']), lease: draw.lease() },
+]
+
 export const batch: Protocol = (draw, context) => {
   const form = new Operations(draw)
   const acked = draw.maybe(() => draw.number(draw.below(50)))
@@ -568,13 +594,13 @@ export const batch: Protocol = (draw, context) => {
     ifAbsent: draw.maybe(() => true, 0.1),
   }))
   for (let left = draw.pick([0, 1, 5]); left > 0; left--) {
-    const item = draw.happens(0.5)
-      ? { op: 'transaction', ...transactionFields(draw, form) }
-      : { op: 'deleteRange', store: draw.store(), ...range(draw), all: draw.maybe(() => true, 0.1) }
+    const item = draw.pick(batchItems)(draw, form)
     const id = draw.happens(0.3)
       ? { [draw.pick(['idempotencyKey', 'batchIdempotencyKey'])]: draw.text('once', 128) }
       : { seq: acked === undefined ? undefined : acked + operations.length + 1 }
-    operations.splice(draw.below(operations.length + 1), 0, draw.fields({ ...item, ...id }))
+    // A page with the id of a write is refused.
+    const hasId = item.op !== 'list' || draw.happens(0.1)
+    operations.splice(draw.below(operations.length + 1), 0, draw.fields({ ...item, ...(hasId && id) }))
   }
   const ordered = draw.maybe(() => true)
   const session = acked === undefined ? undefined : `${context.session}; acked=${acked}`
@@ -583,15 +609,23 @@ export const batch: Protocol = (draw, context) => {
 }
 
 function transactionFields(draw: Draw, form: Operations) {
-  const condition = () =>
+  const rangeCondition = () =>
+    draw.fields({
+      store: draw.store(),
+      ...range(draw),
+      count: draw.number(0),
+      maxRevision: draw.number(2 ** 40),
+    })
+  const keyCondition = () =>
     draw.fields({
       ...keyParams(draw),
       ...draw.pick([
-        { revision: draw.number(0) },
+        { revision: draw.number(0), expires: draw.maybe(() => draw.pick(['none', 'lease', draw.date()])) },
         { exists: draw.happens(0.5) },
         { value: form.bytes(draw.value()) },
       ]),
     })
+  const condition = () => (draw.happens(0.25) ? rangeCondition() : keyCondition())
   return draw.fields({
     if: draw.maybe(() => draw.list(limits.operations, condition)),
     // biome-ignore lint/suspicious/noThenProperty: the API's name for it.
