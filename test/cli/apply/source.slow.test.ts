@@ -209,7 +209,7 @@ volumes:
   )
 
   it('an empty variable after a long base64 value in a .env file is not mistaken for the rest of that value', async () => {
-    for (const line of ['EMPTY=', 'API_KEY=', 'api_key=', 'key=', 'KEY=""'])
+    for (const line of ['EMPTY=', 'API_KEY=', 'api_key=', 'VERBOSE=', 'options=', 'key=', 'KEY=""'])
       expect(await readFile('.env', `A=${base64Of(48)}\n${line}\n`)).toHaveProperty(
         line.replace(/=.*/, ''),
         '',
@@ -218,7 +218,10 @@ volumes:
   })
 
   it('refuses the end of a wrapped base64 value in a .env file, even if it looks like a name', async () => {
-    expect(await readFile('.env', `A=${base64Of(48)}\nKEY=\n`)).toContain('line 2: this seems to continue')
+    for (const end of ['KEY=', 'Options='])
+      expect(await readFile('.env', `A=${base64Of(48)}\n${end}\n`)).toContain(
+        'line 2: this seems to continue',
+      )
   })
 
   it.each([
