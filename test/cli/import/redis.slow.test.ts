@@ -71,13 +71,24 @@ it('needs a database in the URL only if others have keys, or Redis does not tell
   expect(await importAs('reader:word@', '')).toMatchObject(failed('such as /0'))
 })
 
-it('needs --allow-loss for a primary of a Redis Cluster, also if INFO is refused', async () => {
-  const busPort = `${await freePorts(1)}`
-  const { redis, importAs } = await startRedis(0, ['--cluster-enabled', 'yes', '--cluster-port', busPort])
+it('needs --allow-loss for a Redis Cluster only if it has other primaries, or Redis does not tell', async () => {
+  const startPrimary = async () => {
+    const busPort = `${await freePorts(1)}`
+    return { busPort, ...(await startRedis(0, ['--cluster-enabled', 'yes', '--cluster-port', busPort])) }
+  }
+  const { redis, importAs } = await startPrimary()
   await redis.call('ACL', 'SETUSER', 'reader', 'on', '>word', '~*', '+@read')
-  for (const user of ['', 'reader:word@'])
-    expect(await importAs(user)).toMatchObject(failed('the other primaries'))
+  expect(await importAs()).toMatchObject({ status: 0, stderr: '' })
+  expect(await importAs('reader:word@')).toMatchObject(failed('the other primaries'))
+  const other = await startPrimary()
+  await redis.call('CLUSTER', 'MEET', '127.0.0.1', `${other.redis.options.port}`, other.busPort)
+  for (const node of [redis, other.redis])
+    await eventually(async () => expect(String(await node.cluster('NODES')).match(/master/g)).toHaveLength(2))
+  expect(await importAs()).toMatchObject(failed('the other primaries'))
   expect(await importAs('', ' --allow-loss')).toMatchObject({ status: 0 })
+  await other.redis.call('CLUSTER', 'REPLICATE', await redis.cluster('MYID'))
+  await eventually(async () => expect(await redis.cluster('NODES')).toContain('slave'), { seconds: 30 })
+  expect(await importAs()).toMatchObject({ status: 0, stderr: '' })
 })
 
 it('fails if the replica is cut off during the import', async () => {
