@@ -112,6 +112,7 @@ class ChangedKeysReader {
   #indexRowsPerRead = 256
   #recordsPerRead = 256
   #areListedKeysScattered = false
+  readonly #listedNames: ReadonlySet<string> | undefined
   /** The key that the next read must continue with, because it has more changes than one read can examine. */
   #partlyExaminedKey: { readonly rowKey: Buffer; readonly authorship: KeyAuthorship } | undefined
 
@@ -120,6 +121,7 @@ class ChangedKeysReader {
     this.#query = query
     this.#afterRevision = after
     this.lastExaminedKey = query.after
+    this.#listedNames = query.keys && new Set(query.keys.map((key) => rowName(asBuffer(key))))
   }
 
   get isFull(): boolean {
@@ -187,9 +189,8 @@ class ChangedKeysReader {
       range,
       options,
     )
-    const listedNames = listedKeys && new Set(listedKeys.map((key) => rowName(asBuffer(key))))
     const keys = page.keys.filter(
-      ({ rowKey }) => listedNames?.has(rowName(asBuffer(this.#clientKeyOf(rowKey)))) ?? true,
+      ({ rowKey }) => this.#listedNames?.has(rowName(asBuffer(this.#clientKeyOf(rowKey)))) ?? true,
     )
     this.#areListedKeysScattered = page.keys.length > maxScannedKeysPerListedKey * keys.length
     this.#indexRowsPerRead = nextIndexReadSize(page.indexedKeyCount)

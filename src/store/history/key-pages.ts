@@ -135,10 +135,13 @@ export function splitRange(
   return reverse ? { first: upperRange, rest: lowerRange } : { first: lowerRange, rest: upperRange }
 }
 
+/** A seek costs about as much as reading this many rows. */
+const rowsPerSeek = 32
+
 /**
  * Returns how many index rows to read next, given how many distinct keys the last read found. Few keys mean
  * that each key has many rows. It is then cheaper to read a few rows and seek to the next key.
  */
 export function nextIndexReadSize(keyCount: number): number {
-  return Math.min(1000, 8 * Math.max(1, keyCount))
+  return Math.min(1000, rowsPerSeek * Math.max(1, keyCount))
 }
