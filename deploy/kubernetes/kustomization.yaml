@@ -7,6 +7,6 @@ resources:
   - Without TLS tokens cross the network unencrypted, so use the Helm chart, or delete this line of kustomization.yaml
 configMapGenerator: [{ name: trivet, files: [cluster.yml] }]
 # Where your cluster finds the image that deploy/Dockerfile makes:
-images: [{ name: trivet, newName: trivet, newTag: "0.8.0" }]
+images: [{ name: trivet, newName: trivet, newTag: "0.9.0" }]
 # To keep the way back open, enable the next line together with a new tag. Disable it again to finish the upgrade.
 # patches: [{ path: hold-upgrade.yaml }]
