@@ -10,6 +10,9 @@ import type { ImportTarget, TargetOptions } from './target.ts'
 /** The bound of each set of keys. Beyond it, a key that occurs in several rows may be reported as changed. */
 const maxRememberedKeys = 100_000
 
+/** Each election moves the `expires` of all keys by some milliseconds (rule 23), which is no change of a key. */
+const expiryToleranceMs = 1000
+
 type Target = Pick<ImportTarget, 'fullKeyOf' | 'readKeys' | 'writeRows'>
 
 /** Whether the key of any of these rows is as that row has set it. */
@@ -105,6 +108,8 @@ function holdsRow(stored: JsonBody, { entry, isExported }: ImportRow): boolean {
     stored['value'] instanceof Uint8Array &&
     Buffer.compare(stored['value'], value) === 0 &&
     stored['contentType'] === (contentType || defaultContentType) &&
-    (isExported && ttl === 'none' ? stored['expires'] === expires : 'expires' in stored === doesExpire)
+    (isExported && ttl === 'none' && expires !== undefined
+      ? Math.abs(Date.parse(String(stored['expires'])) - Date.parse(expires)) <= expiryToleranceMs
+      : 'expires' in stored === doesExpire)
   )
 }

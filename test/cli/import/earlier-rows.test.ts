@@ -1,4 +1,4 @@
-// Tests the bound on the keys that a resumed import remembers.
+// Tests which keys a resumed import reports as changed, and the bound on the keys that it remembers.
 
 import { expect, it } from 'vitest'
 import { EarlierRows } from '../../../src/cli/import/earlier-rows.ts'
@@ -19,4 +19,21 @@ it.each([
   await earlierRows.verify(rows)
   earlierRows.recordWritten(rows.slice(0, 100_000))
   expect(earlierRows.changedKeys).toHaveLength(reported)
+})
+
+it.each([
+  [40, []],
+  [-40, []],
+  [60_000, ['key']],
+])('after the expiry of an exported key has moved by %i ms, reports %j', async (movedMs, changedKeys) => {
+  const expires = '2030-01-01T00:00:00.000Z'
+  const entry = { key: 'key', value: new Uint8Array(), contentType: 'text/plain', expires }
+  const target = {
+    fullKeyOf: () => entry.key,
+    readKeys: async () => [{ ...entry, expires: new Date(Date.parse(expires) + movedMs).toISOString() }],
+    writeRows: async () => 0,
+  }
+  const earlierRows = new EarlierRows(target, { isUndone: undefined })
+  await earlierRows.verify([{ location: '', entry, isExported: true }])
+  expect(earlierRows.changedKeys).toEqual(changedKeys)
 })
