@@ -193,6 +193,24 @@ it(
 )
 
 it(
+  'a key whose expiry the function reads in two listings counts as one read',
+  onOneNode(async ({ client, rival }) => {
+    await rival.setMany(
+      Array.from({ length: 500 }, (_, at) => [`r/${at}`, '']),
+      { ttl: '1m' },
+    )
+    const copyTwice = async (tx: Transaction) => {
+      const listings = [
+        await tx.getRange(store, { prefix: 'r/' }),
+        await tx.getRange(store, { prefix: 'r/' }),
+      ]
+      for (const { key, expires } of listings.flat()) tx.set(store, key, '', { expires })
+    }
+    expect(await countRuns(client, copyTwice, () => rival.touch('r/1', { ttl: '1h' }))).toBe(2)
+  }),
+)
+
+it(
   'a function that only reads gets a listing and a key from one revision',
   onOneNode(async ({ client, rival }) => {
     let runs = 0
