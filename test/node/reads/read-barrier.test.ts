@@ -56,6 +56,7 @@ describe('the read barrier', () => {
     }
     void add('overdue', 100)
     barrier.handleResponse(barrier.startRound(), unreached, at(8))
+    void add('overdue beside a patient read', 100)
     void add('patient')
     barrier.handleResponse(barrier.startRound(), at(9), at(8))
     clock.now = 100
