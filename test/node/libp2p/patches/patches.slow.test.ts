@@ -1,34 +1,30 @@
 // Checks that each patch of libp2p works and is still needed, so that a libp2p update which makes a patch
 // unnecessary is noticed.
 
-import { once } from 'node:events'
-import { type AddressInfo, connect, createServer, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ConnectionEncrypter } from '@libp2p/interface'
 import { LengthPrefixedDecoder } from '@libp2p/utils'
 import * as fc from 'fast-check'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { SocketCorker } from '../../../../src/node/libp2p/patches/corking.ts'
 import { stopAtLastFrame } from '../../../../src/node/libp2p/patches/last-frame.ts'
 import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
 
 afterEach(() => {
-  vi.restoreAllMocks()
   vi.unstubAllGlobals()
 })
 
 type Conversation = {
   readonly messages: number
   readonly bytes: number
-  /** Applies patches to the sender's connection, before the first message. */
-  readonly sender?: (pair: PlainPair) => void
+  /** Runs when the nodes are connected. */
+  readonly onConnected: () => void
   readonly encrypter?: ((encrypter: ConnectionEncrypter) => ConnectionEncrypter) | undefined
 }
 
 /** Sends this many messages in two frames each, and each after the previous one has arrived. */
-async function converse({ messages, bytes, sender, encrypter }: Conversation): Promise<void> {
+async function converse({ messages, bytes, onConnected, encrypter }: Conversation): Promise<void> {
   let received = 0
   await using pair = await PlainPair.start(
     (stream) => {
@@ -38,7 +34,7 @@ async function converse({ messages, bytes, sender, encrypter }: Conversation): P
     },
     { patch: encrypter },
   )
-  sender?.(pair)
+  onConnected()
   const stream = await pair.open()
   for (let at = 1; at <= messages; at++) {
     stream.send(new Uint8Array(1))
@@ -47,28 +43,6 @@ async function converse({ messages, bytes, sender, encrypter }: Conversation): P
   }
 }
 
-describe('the patch that batches socket writes (corking)', () => {
-  /** Counts the system calls that send 50 messages. */
-  async function calls(isCorked: boolean): Promise<number> {
-    const all = (['_write', '_writev'] as const).map((name) =>
-      vi.spyOn(Socket.prototype as Required<Pick<Socket, '_write' | '_writev'>>, name),
-    )
-    let socket: Socket | undefined
-    const sender = ({ raw }: PlainPair) => {
-      socket = raw.socket
-      if (isCorked) new SocketCorker().add(raw)
-      for (const spy of all) spy.mockClear()
-    }
-    await converse({ messages: 50, bytes: 100, sender })
-    return all.flatMap(({ mock }) => mock.contexts).filter((at) => at === socket).length
-  }
-
-  it('a corked socket sends two frames in one system call, where unpatched libp2p takes two', async () => {
-    expect(await calls(true)).toBeLessThan(75)
-    expect(await calls(false)).toBeGreaterThanOrEqual(100)
-  })
-})
-
 describe("the patch that stops libp2p's decoder after the last complete frame", () => {
   /**
    * Counts the RangeErrors that 50 messages cause. A message of 100,000 bytes has several frames, which
@@ -76,8 +50,8 @@ describe("the patch that stops libp2p's decoder after the last complete frame", 
    */
   async function errors(bytes: number, encrypter?: typeof stopAtLastFrame): Promise<number> {
     const apply = vi.fn(Reflect.apply)
-    const sender = () => void vi.stubGlobal('RangeError', new Proxy(RangeError, { apply }))
-    await converse({ messages: 50, bytes, sender, encrypter })
+    const onConnected = () => void vi.stubGlobal('RangeError', new Proxy(RangeError, { apply }))
+    await converse({ messages: 50, bytes, onConnected, encrypter })
     return apply.mock.calls.length
   }
 
@@ -107,26 +81,6 @@ describe("the patch that stops libp2p's decoder after the last complete frame", 
         }
       }),
     )
-  })
-})
-
-describe('a socket', () => {
-  it('the corking patch throws if a libp2p connection no longer exposes its socket', () => {
-    expect(() => new SocketCorker().add({})).toThrow('libp2p has changed')
-  })
-
-  it('a socket is corked during writes, and uncorked at once when its buffer is full', async () => {
-    const server = createServer((other) => other.resume()).listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const socket = connect((server.address() as AddressInfo).port, '127.0.0.1')
-    await once(socket, 'connect')
-    new SocketCorker().add({ socket })
-    socket.write('a little')
-    expect(socket.writableCorked).toBe(1)
-    socket.write(Buffer.alloc(socket.writableHighWaterMark))
-    expect(socket.writableCorked).toBe(0)
-    socket.destroy()
-    server.close()
   })
 })
 

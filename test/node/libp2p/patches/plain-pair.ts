@@ -1,6 +1,5 @@
 // Two unpatched libp2p nodes on loopback, as the baseline for the tests of patches.
 
-import { Socket } from 'node:net'
 import type {
   Connection,
   ConnectionEncrypter,
@@ -62,17 +61,6 @@ export class PlainPair implements AsyncDisposable {
     if (there === undefined) throw new Error('the other node has no connection')
     muxerOf(there).addEventListener('stream', ({ detail }) => onStream(detail))
     return muxerOf(this.#connection).createStream({})
-  }
-
-  /** The raw connection underneath the encryption, on the dialling side. */
-  get raw(): { readonly socket: Socket } {
-    let at: unknown = muxerOf(this.#connection)
-    while (typeof at === 'object' && at !== null) {
-      const socket: unknown = Reflect.get(at, 'socket')
-      if (socket instanceof Socket) return { socket }
-      at = Reflect.get(at, 'maConn') ?? Reflect.get(at, 'stream')
-    }
-    throw new Error('libp2p has changed: no socket is found below a connection')
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
