@@ -280,7 +280,8 @@ export class FullState {
   /** Creates a store, unless it exists. */
   async createStore(name: string): Promise<void> {
     const found = (await this.node.open(`HEAD /v1/stores/${name}`)).resume()
-    if (found.statusCode === 404) await this.node.send('POST /v1/stores', { body: { name, history } })
+    if (found.statusCode === 404)
+      await this.node.send('POST /v1/stores', { body: { name, history, keepGrants: true } })
   }
 
   /** Creates a token, and returns its secret. */
