@@ -38,7 +38,7 @@ export async function fakeMachines() {
         P2P_PORT: String(http + 1),
       }
       const options = { cwd: work, env, timeout: 200_000 }
-      const { stdout } = await run('bash', ['-euo', 'pipefail', '-c', script], options)
+      const { stdout } = await run('bash', ['--norc', '-euo', 'pipefail', '-c', script], options)
       return stdout
     },
     async [Symbol.asyncDispose]() {

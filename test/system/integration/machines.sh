@@ -54,7 +54,7 @@ case "$(basename "$0") ${1:-}" in
     ;;
   'sudo -n') exec "${@:2}" ;;
   sudo\ *) exec "$@" ;;
-  'npm pack') touch trivet-0.8.0.tgz && pack ;;
+  'npm pack') touch "trivet-$(trivet --version).tgz" && pack ;;
   'npm install') [ -e "${!#}" ] ;;
   'systemctl start') [ "$2" != trivet ] || start ;;
   'systemctl show') ! kill -0 "$(cat "$MACHINE/pid")" || printf 'ActiveState=active\nInvocationID=%s\nMainPID=%s\n' $(cat "$MACHINE"/{pid,pid}) ;;
