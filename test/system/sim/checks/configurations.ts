@@ -53,9 +53,9 @@ export class Configurations {
   /**
    * Checks that the base of a log has the configuration that was in effect at that index. A node that has
    * joined is exempt until its own log contains a configuration, because it knows only the configuration that
-   * it was sent, which may be newer.
+   * it was sent, which may be newer. That includes an initial member which has lost its log.
    */
-  checkBase(machine: Watched, { log }: Core): void {
+  checkBase(machine: Watched, { log }: Core, hasJoined: boolean): void {
     const { index } = log.base
     const known = [...this.#configurations.values()]
       .filter(
@@ -67,7 +67,7 @@ export class Configurations {
     const voters = log.configurations[0]?.configuration.members.flatMap(({ peer, voter }) =>
       voter ? [peer] : [],
     )
-    const isTold = index === 0 || (known.index === 0 && !known.members.includes(machine.peer))
+    const isTold = index === 0 || (known.index === 0 && hasJoined)
     this.#observed.must(
       isTold || new Set(voters).symmetricDifference(new Set(known.voters)).size === 0,
       'a log begins with the configuration that held there (rule 4)',

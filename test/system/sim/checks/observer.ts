@@ -275,7 +275,9 @@ export class Observer {
     const isNew = this.logs.isNew(machine, recovered.identity)
     if (isNew && !this.#durability.isExempt(machine.peer)) this.exempt(machine)
     this.#durability.restarted(machine, inside)
-    this.#configurations.checkBase(machine, replica.raft)
+    // The logs of the bootstrap have the cluster's id.
+    const hasJoined = recovered.identity.id !== recovered.base.bootstrapRecord.clusterId
+    this.#configurations.checkBase(machine, replica.raft, hasJoined)
     this.logs.bootstrapped(recovered.base.bootstrapRecord.configuration)
     const seen: Seen = {
       replica,
