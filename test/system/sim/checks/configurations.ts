@@ -53,7 +53,7 @@ export class Configurations {
   /**
    * Checks that the base of a log has the configuration that was in effect at that index. A node that has
    * joined is exempt until its own log contains a configuration, because it knows only the configuration that
-   * it was sent, which may be newer. That includes an initial member which has lost its log.
+   * it was sent, which may be newer. An initial member that has joined again must have one that has existed.
    */
   checkBase(machine: Watched, { log }: Core, hasJoined: boolean): void {
     const { index } = log.base
@@ -67,9 +67,12 @@ export class Configurations {
     const voters = log.configurations[0]?.configuration.members.flatMap(({ peer, voter }) =>
       voter ? [peer] : [],
     )
-    const isTold = index === 0 || (known.index === 0 && hasJoined)
+    const hasVotersOf = (each: Membership) =>
+      new Set(voters).symmetricDifference(new Set(each.voters)).size === 0
+    const isTold = index === 0 || (known.index === 0 && !known.members.includes(machine.peer))
+    const allowed = known.index === 0 && hasJoined ? this.from(0) : [known]
     this.#observed.must(
-      isTold || new Set(voters).symmetricDifference(new Set(known.voters)).size === 0,
+      isTold || allowed.some(hasVotersOf),
       'a log begins with the configuration that held there (rule 4)',
       () => `${machine.id} at ${index}: ${voters?.join(', ')}, not ${known.voters.join(', ')}`,
     )
