@@ -8,7 +8,8 @@ import { isPrefixItem } from '../../service/limits.ts'
 import type { DelimiterOptions } from '../../store/model/delimiters.ts'
 import { type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import { formatLogTime, type WallOffsets, wallTimeOf } from '../../store/model/times.ts'
-import { base64Of, contentTypeByFormat, jsonWithBase64Value } from './operation-bodies.ts'
+import { base64Of, jsonWithBase64Value } from './base64-values.ts'
+import { contentTypeByFormat } from './operation-bodies.ts'
 
 type Listing = DelimiterOptions & { readonly values: boolean }
 type PageEnd = { readonly cursor?: string | undefined; readonly revision: number }

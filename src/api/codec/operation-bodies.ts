@@ -6,9 +6,9 @@ import { Packr, Unpackr } from 'msgpackr'
 import { encodedSize } from '../../budget/costs.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { msgpackType } from '../../protocol/rest.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import { bodySliceBytes, yieldInQueue } from '../../runtime/yielding.ts'
+import { base64Of } from './base64-values.ts'
 import { type JsonRules, JsonScanner, type TextRange } from './json-scan.ts'
 import { MsgpackToJson, UnrepresentableError } from './msgpack-json.ts'
 
@@ -207,29 +207,6 @@ function malformedBodyError(
 /** Encodes a small response that contains no byte strings. */
 export function encodeBody(format: BodyFormat, body: object): Buffer {
   return format === 'json' ? Buffer.from(JSON.stringify(body)) : packr.pack(body)
-}
-
-export function base64Of(bytes: Uint8Array): string {
-  return asBuffer(bytes).toString('base64')
-}
-
-/** For shorter base64, splicing it in costs more than the search. */
-const minSplicedLength = 512
-
-/**
- * Returns what `JSON.stringify` would, for a flat object whose `value` is base64. It is quicker, because it does not
- * search the base64 for characters to escape.
- */
-export function jsonWithBase64Value(fields: {
-  readonly value?: string | undefined
-  readonly [name: string]: unknown
-}): string {
-  if (fields.value === undefined || fields.value.length < minSplicedLength) return JSON.stringify(fields)
-  const json = JSON.stringify({ ...fields, value: '' })
-  // No string can contain this text, because its quotes would be escaped there.
-  const valueStart = '"value":"'
-  const offset = json.indexOf(valueStart) + valueStart.length
-  return json.slice(0, offset) + fields.value + json.slice(offset)
 }
 
 /**

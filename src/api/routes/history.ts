@@ -10,7 +10,7 @@ import {
 import { purgeHistoryStep, readChangedKeysPage, readChangesPage } from '../../service/history-pages.ts'
 import { parseHolder } from '../../service/input/new-token.ts'
 import { requireRole } from '../../service/permit.ts'
-import { base64Of } from '../codec/operation-bodies.ts'
+import { base64Of } from '../codec/base64-values.ts'
 import { authorizeRanges, permitOf, storeReadRule } from '../gate.ts'
 import { encodeJsonResult } from '../http/routed-response.ts'
 import { type RouteCall, route } from '../route.ts'

@@ -5,8 +5,9 @@ import { Readable } from 'node:stream'
 import * as fc from 'fast-check'
 import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
+import { jsonWithBase64Value } from '../../../src/api/codec/base64-values.ts'
 import { parseIfNoneMatch, parseWriteConditions } from '../../../src/api/codec/conditions.ts'
-import { decodeBody, encodeResponse, jsonWithBase64Value } from '../../../src/api/codec/operation-bodies.ts'
+import { decodeBody, encodeResponse } from '../../../src/api/codec/operation-bodies.ts'
 import {
   decodeKey,
   encodedKeyOf,
