@@ -8,7 +8,7 @@ import { type CaseName, cases, releasesOfCase } from './cases.ts'
 import { $, say } from './commands.ts'
 import { buildBases, buildImage, imageName } from './images.ts'
 import { Installation } from './installation.ts'
-import { startKubernetes } from './kubernetes.ts'
+import { addVolumes, startKubernetes } from './kubernetes.ts'
 import { readOptions } from './options.ts'
 import { root } from './places.ts'
 
@@ -46,6 +46,7 @@ process.exit(failed.length === 0 ? 0 : 1)
 async function passes(name: CaseName): Promise<boolean> {
   say(`== ${name}`)
   const began = performance.now()
+  await addVolumes(name)
   const installation = await Installation.inNamespace(name)
   try {
     await cases[name](installation)

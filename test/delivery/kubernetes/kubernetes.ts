@@ -36,10 +36,8 @@ export let network: (typeof networks)[keyof typeof networks] = networks.IPv4
 const home = '/var/lib/kubernetes'
 const kubeconfig = join(home, 'kubeconfig')
 
-/**
- * The number of volumes to create in advance. There is no provisioner, and each volume is bound only once.
- */
-const volumeCount = 100
+/** There is no provisioner, and each volume is bound only once. */
+const volumesPerCase = 20
 
 /** Starts Kubernetes, and resolves when pods can run these images. Its processes end with the sandbox. */
 export async function startKubernetes(
@@ -54,7 +52,7 @@ export async function startKubernetes(
   await makeNetwork()
   await Promise.all([startContainerd(images), startControlPlane()])
   await startMachine()
-  await makeVolumes()
+  await makeStorageClass()
   await until('the machine', () => $`kubectl wait --for=condition=Ready node/box --timeout=10s`)
 }
 
@@ -190,18 +188,22 @@ export function localVolume(name: string) {
   }
 }
 
-async function makeVolumes(): Promise<void> {
-  const items = Array.from({ length: volumeCount }, (_, at) => localVolume(`volume-${at}`))
-  for (const { spec } of items) await mkdir(spec.local.path, { recursive: true })
-  const storageClass = {
+/** Creates empty volumes for the claims of one case. */
+export async function addVolumes(caseName: string): Promise<void> {
+  const volumes = Array.from({ length: volumesPerCase }, (_, at) => localVolume(`${caseName}-volume-${at}`))
+  for (const { spec } of volumes) await mkdir(spec.local.path, { recursive: true })
+  await create(...volumes)
+}
+
+async function makeStorageClass(): Promise<void> {
+  await create({
     apiVersion: 'storage.k8s.io/v1',
     kind: 'StorageClass',
     metadata: { name: 'local', annotations: { 'storageclass.kubernetes.io/is-default-class': 'true' } },
     provisioner: 'kubernetes.io/no-provisioner',
     // Most clouds use this binding mode.
     volumeBindingMode: 'WaitForFirstConsumer',
-  }
-  await create(storageClass, ...items)
+  })
 }
 
 export async function create(...items: readonly object[]): Promise<void> {
