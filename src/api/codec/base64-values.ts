@@ -1,4 +1,5 @@
-// Writes values as base64 in JSON.
+// Writes values as base64 in JSON. The command uses this too, so it must not import MessagePack, whose native
+// module would slow down every start.
 
 import { asBuffer } from '../../runtime/bytes.ts'
 
