@@ -4,6 +4,8 @@ import { randomInt } from 'node:crypto'
 import { findPorts } from '../../src/testing/chaos/cluster/local-nodes.ts'
 
 const rangeSize = 1000
+/** `freePorts` uses the beginning of the range, and `freshPort` the rest. */
+const reusedSize = 900
 const worker = Number(process.env['VITEST_POOL_ID'] ?? 1) - 1
 const rangeStart = firstTestPort() + worker * rangeSize
 
@@ -14,7 +16,8 @@ const blockedPort = 10_080
  * The offset of the next port to try. It counts up, because the ports of a killed node look free. It starts
  * at random, so that two concurrent test runs rarely collide.
  */
-let next = randomInt(rangeSize)
+let next = randomInt(reusedSize)
+let nextFresh = randomInt(rangeSize)
 
 /**
  * Finds `count` consecutive ports that are free now, and returns the first. A child process must get its
@@ -23,12 +26,20 @@ let next = randomInt(rangeSize)
 export function freePorts(count: number): Promise<number> {
   return findPorts(count, () => {
     for (;;) {
-      if (next + count > rangeSize) next = 0
+      if (next + count > reusedSize) next = 0
       const first = rangeStart + next
       next += count
       if (blockedPort < first || blockedPort >= first + count) return first
     }
   })
+}
+
+/**
+ * Finds a free port that no client of this process knows. Test files share a process, and a client that one
+ * has left open keeps later clients of its address from closing their connections. Repeats after 100 ports.
+ */
+export function freshPort(): Promise<number> {
+  return findPorts(1, () => rangeStart + reusedSize + (nextFresh++ % (rangeSize - reusedSize)))
 }
 
 /** The first port of the first worker. It is validated, because `freePorts` would search for ever with NaN. */

@@ -8,6 +8,7 @@ import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import { PassThrough, pipeline, type Transform } from 'node:stream'
 import type { ConnectOptions } from '../../../src/sdk/index.ts'
+import { freshPort } from '../../support/ports.ts'
 import { fileOf } from '../../support/tls-node.ts'
 
 const [cert, key] = (['crt', 'key'] as const).map((kind) => readFileSync(fileOf('first', kind), 'utf8'))
@@ -66,7 +67,7 @@ export class LoadBalancer implements Disposable {
 
   static async inFrontOf(target: string, transport: Partial<ConnectOptions>): Promise<LoadBalancer> {
     const balancer = new LoadBalancer(target, transport.ca !== undefined)
-    await once(balancer.#server.listen(0, '127.0.0.1'), 'listening')
+    await once(balancer.#server.listen(await freshPort(), '127.0.0.1'), 'listening')
     return balancer
   }
 
